@@ -1,12 +1,13 @@
 //! What fuzzing feeds: each of these takes any bytes, and neither panics nor finds no end.
 //!
 //! The programs of `cargo fuzz` call them, and so does a test of the API server's (`services/apiserver/tests/fuzzed.rs`), which
-//! runs on any toolchain. What made one of them fail belongs into `seeds/`.
+//! is part of the gate. What made one of them fail belongs into `seeds/`.
 
 #![allow(dead_code, reason = "each program of cargo fuzz feeds one of them")]
 
 use std::sync::{Arc, LazyLock};
 
+use futures::executor::block_on;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_apiserver::{Context, Request, RequestInfo, UserInfo, apply_patch, decode_body};
@@ -14,7 +15,7 @@ use trireme_cel::{Env, Meter, Type, from_json, limit, to_json};
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::codec::{self, Format, protobuf};
 use trireme_machinery::gvk::split_api_version;
-use trireme_machinery::ownership::{Author, Set};
+use trireme_machinery::ownership::{Author, OneVersion, Refusal, Set, Version};
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 use trireme_machinery::{fields, labels, meta, shard};
@@ -124,26 +125,25 @@ pub(crate) fn strategic_patch(data: &[u8]) {
     patch(data, "application/strategic-merge-patch+json");
 }
 
-fn as_author<T>(manager: &str, work: impl FnOnce(Author<'_>) -> T) -> T {
-    let kind = pods();
-    work(Author {
-        schema: &kind.schema,
-        ty: kind.ty,
-        api_version: "v1",
-        manager,
-        subresource: "",
-        ignored: &Set::default(),
-        now: None,
-    })
+fn author(manager: &str) -> Author<'_> {
+    static VERSION: LazyLock<Version> = LazyLock::new(|| {
+        let (schema, ty) = (pods().schema.clone(), pods().ty);
+        Version { api_version: "v1".to_owned(), schema, ty, evolves: true, ignored: Set::default() }
+    });
+    Author { version: &VERSION, manager, subresource: "", now: Timestamp::UNIX_EPOCH }
+}
+
+fn applied_to(live: &Value, config: &Value, force: bool) -> Result<Value, Refusal> {
+    block_on(author("fuzz").apply(&OneVersion, live, config, force))
 }
 
 /// A configuration for server-side apply.
 pub(crate) fn apply(data: &[u8]) {
     let Ok(parsed) = codec::parse(Format::Yaml, data) else { return };
-    let applied = as_author("fuzz", |author| author.apply(&POD, &parsed.value, true));
+    let applied = applied_to(&POD, &parsed.value, true);
     // Who applies the same again changes nothing.
     if let Ok(applied) = applied {
-        let again = as_author("fuzz", |author| author.apply(&applied, &parsed.value, false));
+        let again = applied_to(&applied, &parsed.value, false);
         assert_eq!(again.as_ref(), Ok(&applied));
     }
 }
@@ -161,9 +161,9 @@ pub(crate) fn field_paths(data: &[u8]) {
     meta::set_managed_fields(&mut old, vec![manager("other", "Update"), manager("fuzz", "Apply")]);
     let mut new = old.clone();
     new["spec"]["containers"][0]["image"] = json!("new");
-    as_author("third", |author| author.update(&old, &mut new));
+    block_on(author("third").update(&OneVersion, &old, &mut new));
     let config = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "labels": {"a": "c"}}});
-    let _ = as_author("fuzz", |author| author.apply(&new, &config, false));
+    let _ = applied_to(&new, &config, false);
 }
 
 /// Selectors of labels, fields and shards. What they print is what they were read from.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use trireme_machinery::codec::deep;
 
 use crate::backoff::Backoff;
 use crate::client::Client;
@@ -292,5 +293,5 @@ fn to_bytes(value: &impl Serialize) -> Result<Bytes, Error> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &str, body: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(body).map_err(|e| Error::decode(what, e))
+    deep::from_slice(body).map_err(|e| Error::decode(what, e))
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use tracing::Instrument as _;
+use trireme_machinery::codec::deep;
 use trireme_machinery::status::cause;
 use trireme_telemetry::attributes::{ERROR_TYPE, HTTP_METHOD, HTTP_STATUS, NAMESPACE, OBJECT, RESOURCE};
 use trireme_telemetry::{Hop, Kind, Parent, SpanExt as _, TraceParent};
@@ -160,7 +161,7 @@ impl Client {
     /// The server refused, could not be reached, or answered something else.
     pub async fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
         let body = self.get_path(path).await?;
-        serde_json::from_slice(&body).map_err(|e| Error::decode(path, e))
+        deep::from_slice(&body).map_err(|e| Error::decode(path, e))
     }
 
     /// Waits until the API server answers, as long as it takes.
@@ -290,7 +291,7 @@ fn note_error(span: &tracing::Span, error: &Error) {
 fn note_write(request: &Request, answer: &Answer) {
     let name = match request.name.as_str() {
         // Of what is created only the answer tells it.
-        "" => serde_json::from_slice::<MetaObject>(&answer.body).unwrap_or_default().meta().name.clone(),
+        "" => deep::from_slice::<MetaObject>(&answer.body).unwrap_or_default().meta().name.clone(),
         name => Some(name.to_owned()),
     };
     let name = name.unwrap_or_default();

@@ -139,6 +139,7 @@ impl Config {
             name => users.into_iter().find(|named| named.name == name).ok_or_else(|| missing("users", name))?.user,
         };
         let wanted = [
+            ("as", user.impersonated.is_some()),
             ("exec", user.exec.is_some()),
             ("auth-provider", user.auth_provider.is_some()),
             ("username", !user.username.is_empty()),
@@ -273,5 +274,13 @@ users:
         let broken = FILE.replace("current-context: b", "current-context: a");
         let error = Config::parse(broken.as_bytes(), Path::new("/"), None).unwrap_err();
         assert_eq!(error.to_string(), "clusters has no \"x\"");
+    }
+
+    /// Otherwise a component would act with more rights than it was meant to have.
+    #[test]
+    fn impersonation_is_refused_and_not_ignored() {
+        let other = FILE.replace("token: secret", "token: secret, as: bob");
+        let error = Config::parse(other.as_bytes(), Path::new("/"), None).unwrap_err();
+        assert!(error.to_string().contains("as are not supported"), "{error}");
     }
 }

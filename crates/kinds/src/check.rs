@@ -167,6 +167,13 @@ impl<'a> Node<'a> {
         csi_driver(self.str(key), &self.path.child(key), errors);
     }
 
+    /// The text must not be longer than this.
+    pub(crate) fn max_bytes(&self, key: &str, most: usize, errors: &mut ErrorList) {
+        if self.str(key).len() > most {
+            errors.push(field::too_long(&self.path.child(key), most));
+        }
+    }
+
     /// The number must not be negative.
     pub(crate) fn nonnegative(&self, key: &str, errors: &mut ErrorList) {
         if let Some(number) = self.opt_int(key).filter(|n| *n < 0) {
@@ -260,7 +267,7 @@ pub(crate) fn immutable_whole(new: &Node<'_>, old: &Node<'_>, key: &str, ty: &st
 }
 
 /// Whether nothing changed to upstream, to which an empty list is then as good as none. A structure without fields is not.
-fn alike(one: &Value, other: &Value) -> bool {
+pub(crate) fn alike(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Object(one), Value::Object(other)) => {
             one.iter().all(|(key, value)| alike(value, other.get(key).unwrap_or(&NULL)))

@@ -25,11 +25,14 @@ pub(crate) struct Declared {
     pub(crate) check_update: Option<CheckUpdate>,
     /// Warns of what is allowed and does nothing.
     pub(crate) warn: Option<Warn>,
+    /// The same, of a new object only.
+    pub(crate) warn_on_create: Option<Warn>,
 }
 
 impl Declared {
     /// Those of a kind that says nothing.
-    pub(crate) const NOTHING: Self = Self { table: PLAIN, check: None, check_update: None, warn: None };
+    pub(crate) const NOTHING: Self =
+        Self { table: PLAIN, check: None, check_update: None, warn: None, warn_on_create: None };
 }
 
 impl Hooks for Declared {
@@ -52,7 +55,8 @@ impl Hooks for Declared {
         errors
     }
 
-    fn warnings(&self, obj: &Value, _: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        self.warn.map(|warn| warn(obj)).unwrap_or_default()
+    fn warnings(&self, obj: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
+        let on_create = self.warn_on_create.filter(|_| old.is_none());
+        self.warn.into_iter().chain(on_create).flat_map(|warn| warn(obj)).collect()
     }
 }

@@ -1,5 +1,6 @@
 //! How a built-in kind is declared: one expression that reads like the facts it states.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use trireme_machinery::gvk::{GroupVersionKind, api_version};
@@ -10,13 +11,14 @@ use crate::disabled::Disabled;
 use crate::empties::Told;
 use crate::hooks::{Hooks, NoHooks};
 use crate::rules::{NameRule, Propagation, Rules};
+use crate::strategy::Strategy;
 use crate::table::TableColumn;
 use crate::{Kind, ScalePaths, Subresource};
 
 /// The verbs most resources are served with.
 const ALL_VERBS: [&str; 8] = ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 /// The verbs of a `status` or `scale`.
-const UPDATE_VERBS: [&str; 3] = ["get", "patch", "update"];
+pub(crate) const UPDATE_VERBS: [&str; 3] = ["get", "patch", "update"];
 
 /// A kind before it is bound to its schema.
 pub(crate) struct Definition {
@@ -43,6 +45,7 @@ impl Definition {
                 categories: Vec::new(),
                 namespaced: true,
                 verbs: owned(&ALL_VERBS),
+                deprecation: None,
                 subresources: Vec::new(),
                 scale: None,
                 storage: plural.to_owned(),
@@ -51,6 +54,7 @@ impl Definition {
                 schema: Arc::default(),
                 ty: trireme_machinery::schema::TypeId(0),
                 hooks: Arc::new(NoHooks),
+                strategies: BTreeMap::new(),
                 custom: None,
             },
         }
@@ -68,6 +72,12 @@ impl Definition {
         self
     }
 
+    /// Who asks for it is warned with these words.
+    pub(crate) fn deprecated(mut self, warning: &str) -> Self {
+        self.kind.deprecation = Some(warning.to_owned());
+        self
+    }
+
     /// A category it is in.
     pub(crate) fn category(mut self, category: &str) -> Self {
         self.kind.categories.push(category.to_owned());
@@ -80,12 +90,24 @@ impl Definition {
         self
     }
 
-    /// Its status is changed through `status` only.
-    pub(crate) fn status(mut self) -> Self {
+    /// Its status is changed through `status` only, by these rules; its spec is never changed there.
+    pub(crate) fn status(mut self, strategy: Strategy) -> Self {
         self.kind.rules.empties_status = true;
         self.kind.rules.keeps_status = true;
+        self.updated_through("status", &UPDATE_VERBS, strategy.resets(&["spec"]))
+    }
+
+    /// Serves a subresource that takes the whole object and changes a part of it.
+    pub(crate) fn updated_through(mut self, name: &'static str, verbs: &[&str], strategy: Strategy) -> Self {
+        self.kind.strategies.insert(name, strategy);
         let kind = GroupVersionKind::new("", "", &*self.kind.kind);
-        self.subresource("status", kind, &UPDATE_VERBS)
+        self.subresource(name, kind, verbs)
+    }
+
+    /// What an update says of its spec is passed over.
+    pub(crate) fn keeps_spec(mut self) -> Self {
+        self.kind.rules.keeps_spec = true;
+        self
     }
 
     /// New objects may bring a status.
@@ -118,9 +140,33 @@ impl Definition {
         self
     }
 
-    /// Something has to be done before an object of it goes.
-    pub(crate) fn ends_with(mut self, finalizer: &'static str) -> Self {
-        self.kind.rules.last_finalizer = Some(finalizer);
+    /// What a client is warned of that deletes it and says nothing about its dependents.
+    pub(crate) fn propagation_warning(mut self, warning: &'static str) -> Self {
+        self.kind.rules.propagation_warning = Some(warning);
+        self
+    }
+
+    /// The garbage collector does not look at it.
+    pub(crate) fn not_collected(mut self) -> Self {
+        self.kind.rules.propagation = Propagation::Unsupported;
+        self
+    }
+
+    /// What is in an object of it has to be removed before the object goes.
+    pub(crate) fn terminates(mut self) -> Self {
+        self.kind.rules.terminates = true;
+        self
+    }
+
+    /// Its deletion answers with the object, not with a Status.
+    pub(crate) fn returns_deleted(mut self) -> Self {
+        self.kind.rules.returns_deleted = true;
+        self
+    }
+
+    /// Its status keeps account of what requests use up.
+    pub(crate) fn keeps_account(mut self) -> Self {
+        self.kind.rules.keeps_account = true;
         self
     }
 
@@ -194,6 +240,11 @@ impl Definition {
     /// What a client is warned of that writes an object.
     pub(crate) fn warn(self, warn: Warn) -> Self {
         self.declare(|rules| rules.warn = Some(warn))
+    }
+
+    /// What a client is warned of that creates an object.
+    pub(crate) fn warn_on_create(self, warn: Warn) -> Self {
+        self.declare(|rules| rules.warn_on_create = Some(warn))
     }
 
     fn declare(mut self, change: impl FnOnce(&mut Declared)) -> Self {

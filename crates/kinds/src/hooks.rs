@@ -60,11 +60,6 @@ pub trait Hooks: fmt::Debug + Send + Sync {
         let _ = (new, old, ctx);
     }
 
-    /// Changes an object whose status is updated. All but status and metadata are already the old ones.
-    fn prepare_update_status(&self, new: &mut Value, old: &Value, ctx: &Context<'_>) {
-        let _ = (new, old, ctx);
-    }
-
     /// Whether an update counts as a new generation: something changed that is neither metadata nor status.
     fn bumps_generation(&self, new: &Value, old: &Value) -> bool {
         let differs = |a: &Value, b: &Value| {
@@ -85,24 +80,6 @@ pub trait Hooks: fmt::Debug + Send + Sync {
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let _ = old;
         self.validate(new, ctx)
-    }
-
-    /// What is wrong with an update of the status, metadata aside.
-    fn validate_update_status(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
-        let _ = (new, old, ctx);
-        ErrorList::new()
-    }
-
-    /// Changes an object that is updated through a subresource other than `status`, before it is validated: keeps of
-    /// the old one all that the subresource does not serve.
-    fn prepare_subresource(&self, subresource: &str, new: &mut Value, old: &Value) {
-        let _ = (subresource, new, old);
-    }
-
-    /// What is wrong with an update through a subresource other than `status`, metadata aside.
-    fn validate_subresource(&self, subresource: &str, new: &Value, old: &Value) -> ErrorList {
-        let _ = (subresource, new, old);
-        ErrorList::new()
     }
 
     /// Removes what is checked but not kept. Runs after validation.
@@ -156,6 +133,18 @@ pub trait Hooks: fmt::Debug + Send + Sync {
     fn graceful_delete(&self, obj: &Value, requested: Option<i64>) -> Option<i64> {
         let _ = (obj, requested);
         None
+    }
+
+    /// Changes an object of a kind that [terminates](crate::Rules::terminates) when it is first deleted. It has its
+    /// deletionTimestamp and the garbage collector's finalizers already.
+    fn prepare_termination(&self, new: &mut Value, old: &Value, now: Timestamp) {
+        let _ = (new, old, now);
+    }
+
+    /// Whether something besides `metadata.finalizers` keeps a deleted object from going.
+    fn is_held(&self, obj: &Value) -> bool {
+        let _ = obj;
+        false
     }
 
     /// Turns an object of this version into the version that is stored.

@@ -1,5 +1,6 @@
 //! A kind: a schema with hooks, and where it is served and stored.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use trireme_machinery::status::Status;
 
@@ -14,6 +15,7 @@ use crate::custom::Custom;
 use crate::hooks::{Context, Hooks};
 use crate::metadata;
 use crate::rules::Rules;
+use crate::strategy::{self, Strategy};
 
 /// A kind of one version, built-in or defined by a CustomResourceDefinition.
 #[derive(Debug, Clone)]
@@ -38,6 +40,8 @@ pub struct Kind {
     pub namespaced: bool,
     /// The verbs it is served with.
     pub verbs: Vec<String>,
+    /// The warning that goes with every answer, if this version will not be served for ever.
+    pub deprecation: Option<String>,
     /// What is served below an object.
     pub subresources: Vec<Subresource>,
     /// Where the `scale` subresource finds its numbers.
@@ -54,6 +58,8 @@ pub struct Kind {
     pub ty: TypeId,
     /// Its rules.
     pub hooks: Arc<dyn Hooks>,
+    /// The rules of the subresources through which its objects are updated, by their names.
+    pub strategies: BTreeMap<&'static str, Strategy>,
     /// What its definition says of its objects; None of a built-in kind.
     pub custom: Option<Arc<Custom>>,
 }
@@ -106,6 +112,17 @@ impl Kind {
         self.verbs.iter().any(|v| v == verb)
     }
 
+    /// Whether its definition is being deleted: no object of it may be created then.
+    pub fn is_terminating(&self) -> bool {
+        self.custom.as_ref().is_some_and(|custom| custom.terminating)
+    }
+
+    /// The verbs that discovery lists. A terminating kind lists none that writes, though finalizers can still be removed.
+    pub fn advertised_verbs(&self) -> Vec<&str> {
+        let is_hidden = |verb: &str| self.is_terminating() && matches!(verb, "create" | "update" | "patch");
+        self.verbs.iter().map(String::as_str).filter(|verb| !is_hidden(verb)).collect()
+    }
+
     /// The subresource of that name.
     pub fn subresource(&self, name: &str) -> Option<&Subresource> {
         self.subresources.iter().find(|s| s.name == name)
@@ -142,6 +159,9 @@ impl Kind {
     /// Makes an updated object what it may be: the old status, and a new generation if it counts as one.
     pub fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context<'_>) {
         self.rules.disabled.drop_from(new);
+        if self.rules.keeps_spec {
+            strategy::reset(new, old, &["spec"]);
+        }
         if self.rules.keeps_status {
             self.put_status(new, old.get("status"));
         }
@@ -150,23 +170,6 @@ impl Kind {
         if self.rules.generation && self.hooks.bumps_generation(new, old) {
             meta::set_generation(new, meta::generation(old) + 1);
         }
-    }
-
-    /// Makes an object whose status is updated what it may be: all but status and metadata are the old object's.
-    pub fn prepare_update_status(&self, new: &mut Value, old: &Value, ctx: &Context<'_>) {
-        self.rules.disabled.drop_from(new);
-        if let (Some(new), Some(old)) = (new.as_object_mut(), old.as_object()) {
-            let may_change = |key: &str| matches!(key, "apiVersion" | "kind" | "metadata" | "status");
-            new.retain(|key, _| may_change(key) || old.contains_key(key));
-            for (key, value) in old {
-                // Mostly it is the same already, and a look costs less than a copy.
-                if !may_change(key) && new.get(key) != Some(value) {
-                    new.insert(key.clone(), value.clone());
-                }
-            }
-        }
-        meta::set_generation(new, meta::generation(old));
-        self.hooks.prepare_update_status(new, old, ctx);
     }
 
     /// Makes an object what is left of it in Kubernetes' store, and so in every answer: protobuf knows no empty lists
@@ -198,28 +201,33 @@ impl Kind {
         Status::invalid(&gvk, name, errors)
     }
 
-    /// What is wrong with an update of the status.
-    pub fn validate_update_status(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
-        let mut errors = metadata::validate_update(self, new, old);
-        errors.extend(self.hooks.validate_update_status(new, old, ctx));
-        metadata::once(errors)
-    }
-
-    /// Changes an object that is updated through a subresource other than `status`, before it is validated.
-    pub fn prepare_subresource(&self, subresource: &str, new: &mut Value, old: &Value) {
+    /// Makes an object that is updated through a subresource what it may be. Where that has no [`Strategy`] (`scale`, or
+    /// none at all) the object itself is updated.
+    pub fn prepare_subresource(&self, subresource: &str, new: &mut Value, old: &Value, ctx: &Context<'_>) {
+        let Some(strategy) = self.strategies.get(subresource) else { return self.prepare_update(new, old, ctx) };
         self.rules.disabled.drop_from(new);
         meta::set_generation(new, meta::generation(old));
-        self.hooks.prepare_subresource(subresource, new, old);
-        if self.rules.generation && self.hooks.bumps_generation(new, old) {
+        strategy.prepare(new, old, ctx);
+        if subresource != "status" && self.rules.generation && self.hooks.bumps_generation(new, old) {
             meta::set_generation(new, meta::generation(old) + 1);
         }
     }
 
-    /// What is wrong with an update through a subresource other than `status`.
-    pub fn validate_subresource(&self, subresource: &str, new: &Value, old: &Value) -> ErrorList {
+    /// What is wrong with such an update.
+    pub fn validate_subresource(&self, subresource: &str, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
+        let Some(strategy) = self.strategies.get(subresource) else { return self.validate_update(new, old, ctx) };
         let mut errors = metadata::validate_update(self, new, old);
-        errors.extend(self.hooks.validate_subresource(subresource, new, old));
+        errors.extend(strategy.validate(new, old, ctx));
         metadata::once(errors)
+    }
+
+    /// The fields that nobody comes to own by writing there (upstream's `GetResetFields`).
+    pub fn reset_fields(&self, subresource: &str) -> &[&'static [&'static str]] {
+        match subresource {
+            "" if self.rules.keeps_spec => &[&["spec"], &["status"]],
+            "" if self.rules.keeps_status => &[&["status"]],
+            name => self.strategies.get(name).map(Strategy::unowned).unwrap_or_default(),
+        }
     }
 
     /// Warnings that go with the answer to a create or an update (`old` is the object before).

@@ -6,7 +6,7 @@
 //! is [inserted](Registry::insert) beside them, so a custom resource and a Pod take one path.
 //!
 //! A request goes through a kind in this order: [`Kind::decode`] → [`Kind::default`] → [`Kind::prepare_create`] (or
-//! `prepare_update`, `prepare_update_status`) → admission → [`Kind::validate_create`] (or `validate_update`, …) → the store.
+//! `prepare_update`, `prepare_subresource`) → admission → [`Kind::validate_create`] (or `validate_update`, …) → the store.
 //!
 //! Invariants: nothing here does I/O or knows a request's transport; hooks never panic, whatever the object holds; an object is
 //! a `serde_json::Value` throughout and nothing is serialised from a typed view.
@@ -14,6 +14,7 @@
 mod builtin;
 mod cells;
 mod check;
+mod conditions;
 pub mod connect;
 mod declared;
 mod decode;
@@ -30,7 +31,9 @@ mod places;
 mod registry;
 mod rules;
 mod signers;
+mod strategy;
 mod table;
+mod versions;
 mod workload;
 
 mod admissionregistration;
@@ -66,7 +69,9 @@ pub use hooks::{Context, Hooks, NoHooks, Requester};
 pub use kind::{Kind, ScalePaths, Subresource};
 pub use registry::Registry;
 pub use rules::{NameRule, Propagation, Rules};
+pub use strategy::Strategy;
 pub use table::{About, CellFn, Column, TableColumn};
+pub use versions::compare_versions;
 
 /// What can be wrong with the table of facts.
 #[derive(Debug, thiserror::Error)]

@@ -19,6 +19,8 @@ pub enum Propagation {
     Background,
     /// They lose their owner and stay.
     Orphan,
+    /// The garbage collector does not look at the kind, so nothing waits for it, whatever a client names.
+    Unsupported,
 }
 
 /// Which names a kind takes.
@@ -49,6 +51,8 @@ pub struct Rules {
     pub empties_status: bool,
     /// An update of the object keeps the old status.
     pub keeps_status: bool,
+    /// It keeps the old spec as well.
+    pub keeps_spec: bool,
     /// Whether an update may come without a resourceVersion.
     pub unconditional_update: bool,
     /// Whether a PUT of an absent object creates it.
@@ -57,8 +61,15 @@ pub struct Rules {
     pub propagation: Propagation,
     /// Which names it takes.
     pub names: NameRule,
-    /// A finalizer that an object gets when it is to be deleted.
-    pub last_finalizer: Option<&'static str>,
+    /// What a client is warned of that deletes and names no propagation policy.
+    pub propagation_warning: Option<&'static str>,
+    /// The first deletion only marks an object, for what is in it to be removed: see
+    /// [`Hooks::prepare_termination`](crate::Hooks::prepare_termination).
+    pub terminates: bool,
+    /// A deletion answers with the object, not with a Status.
+    pub returns_deleted: bool,
+    /// The status keeps account of what requests use up. The API server writes that in its own name, whoever asks.
+    pub keeps_account: bool,
     /// Finalizers without a domain are Kubernetes' own only.
     pub standard_finalizers: bool,
     /// Fields that are dropped when an object is written.
@@ -73,11 +84,15 @@ impl Default for Rules {
             generation: false,
             empties_status: false,
             keeps_status: false,
+            keeps_spec: false,
             unconditional_update: true,
             create_on_update: false,
             propagation: Propagation::Background,
             names: NameRule::Subdomain,
-            last_finalizer: None,
+            propagation_warning: None,
+            terminates: false,
+            returns_deleted: false,
+            keeps_account: false,
             standard_finalizers: false,
             disabled: Disabled::default(),
             told: Told::default(),

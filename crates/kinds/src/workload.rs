@@ -97,20 +97,18 @@ pub(crate) fn amount(node: &Node<'_>) -> i64 {
 }
 
 /// The counts of a status: none is negative, none is more than `replicas`, and what is available is ready.
-pub(crate) fn status_counts(obj: &Value, counts: &[&str], ready: &str) -> ErrorList {
-    let mut errors = ErrorList::new();
+pub(crate) fn status_counts(obj: &Value, counts: &[&str], ready: &str, errors: &mut ErrorList) {
     let status = Node::of(obj, "status");
     for key in counts.iter().chain(&["replicas", "observedGeneration", "collisionCount", "terminatingReplicas"]) {
-        status.nonnegative(key, &mut errors);
+        status.nonnegative(key, errors);
     }
     let above = |key: &str, other: &str| status.int(key) > status.int(other);
     for key in counts.iter().filter(|k| **k != "unavailableReplicas" && above(k, "replicas")) {
-        status.invalid(key, "cannot be greater than status.replicas", &mut errors);
+        status.invalid(key, "cannot be greater than status.replicas", errors);
     }
     if above("availableReplicas", "readyReplicas") {
-        status.invalid("availableReplicas", format!("cannot be greater than {ready}"), &mut errors);
+        status.invalid("availableReplicas", format!("cannot be greater than {ready}"), errors);
     }
-    errors
 }
 
 /// How often names collided never gets less.

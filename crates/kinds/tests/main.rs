@@ -5,5 +5,6 @@
 
 mod golden;
 mod protobuf;
+mod strategies;
 mod table;
 mod validation;

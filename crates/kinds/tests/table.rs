@@ -6,7 +6,7 @@ use serde_json::Value;
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::schema::{ListKind, Shape};
 
-use crate::golden::record::document;
+use crate::golden::document;
 
 /// Every resource of the discovery documents is there with its names, scope, verbs and subresources, and no other.
 #[test]

@@ -19,7 +19,7 @@ fn refusal(group: &str, kind: &str, mut obj: Value) -> String {
 }
 
 /// `base` with what `change` has.
-fn with(base: &Value, change: &Value) -> Value {
+pub(crate) fn with(base: &Value, change: &Value) -> Value {
     let mut out = base.clone();
     match (&mut out, change) {
         (Value::Object(to), Value::Object(from)) => {

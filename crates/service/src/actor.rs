@@ -259,13 +259,9 @@ fn host() -> &'static Host {
     &hosts[NEXT.fetch_add(1, Ordering::Relaxed) % hosts.len()]
 }
 
-/// Room for the calls of an actor, in bytes: only what is used takes memory. Without optimisation a call of the container
-/// runtime through all its layers takes more than the usual 2 MiB.
-const STACK: usize = 16 << 20;
-
 fn start_host(number: usize) -> Host {
     let (sender, mut jobs) = mpsc::unbounded_channel::<Job>();
-    let thread = std::thread::Builder::new().name(format!("actors-{number}")).stack_size(STACK);
+    let thread = std::thread::Builder::new().name(format!("actors-{number}")).stack_size(crate::stack::SIZE);
     let started = thread.spawn(move || {
         let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,

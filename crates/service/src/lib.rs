@@ -14,6 +14,7 @@
 //! Invariants:
 //! - A process ends by returning from `main`, never by exiting: spans are sent and files are closed first.
 //! - An actor's address is valid for as long as anyone holds it, through any number of panics.
+//! - Every thread has the stack that the deepest object needs.
 //! - Every queue made here is bounded.
 
 pub mod access;
@@ -31,6 +32,7 @@ pub mod pages;
 mod process;
 mod run;
 mod serving;
+mod stack;
 pub mod tasks;
 pub mod tls;
 

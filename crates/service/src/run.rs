@@ -9,12 +9,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::{CommonArgs, Context, Error};
+use crate::{CommonArgs, Context, Error, stack};
 
 /// Runs a service as this process: see [`Harness`].
 pub fn run_main<F, Fut>(name: &'static str, args: CommonArgs, service: F) -> ExitCode
 where
-    F: FnOnce(Context) -> Fut,
+    F: FnOnce(Context) -> Fut + Send,
     Fut: Future<Output = anyhow::Result<()>>,
 {
     Harness::new(name, args).run(service)
@@ -42,12 +42,22 @@ impl Harness {
         self
     }
 
-    /// Runs `service` on this thread until it returns, with a runtime of `--worker-threads` beside it.
+    /// Runs `service` until it returns, with a runtime of `--worker-threads` beside it. No thread may have been started before.
     ///
     /// SIGTERM and SIGINT cancel [`Context::shutdown`]; the service then has `--shutdown-timeout` to return and its tasks
     /// the rest of it to end. A second signal ends the process at once. The exit code is 1 when the service failed, or a
     /// task that it can't live without did.
     pub fn run<F, Fut>(self, service: F) -> ExitCode
+    where
+        F: FnOnce(Context) -> Fut + Send,
+        Fut: Future<Output = anyhow::Result<()>>,
+    {
+        let name = self.name;
+        stack::with_room(name, || self.block_on(service))
+            .unwrap_or_else(|error| complain(name, &Error::Runtime(error).into()))
+    }
+
+    fn block_on<F, Fut>(self, service: F) -> ExitCode
     where
         F: FnOnce(Context) -> Fut,
         Fut: Future<Output = anyhow::Result<()>>,

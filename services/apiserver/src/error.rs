@@ -100,6 +100,9 @@ pub(crate) enum ValueError {
     /// It is no JSON.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
+    /// It nests deeper than objects do here: a stock API server wrote it.
+    #[error("exceeded max depth")]
+    TooDeep,
     /// It is no protobuf.
     #[error(transparent)]
     Protobuf(#[from] trireme_machinery::Error),
@@ -117,6 +120,9 @@ pub(crate) enum ValueError {
     /// It is sealed, and nobody can open it.
     #[error("it is sealed with a key that is not configured")]
     Sealed,
+    /// It should be sealed, and is not.
+    #[error("no matching prefix found: it is not sealed, and identity is not among the providers")]
+    Plain,
     /// It is sealed with a key that the KMS plugin has not told.
     #[error("failed to decrypt DEK: the KMS plugin has not told it")]
     Locked,

@@ -23,7 +23,8 @@ async fn a_status_keeps_the_intent() {
     cluster.namespace("a").await;
     let services = "/api/v1/namespaces/a/services";
     let headers = [("traceparent", TRACE)];
-    let body = json!({"metadata": {"name": "s"}, "spec": {"ports": [{"port": 80}]}}).to_string();
+    let body =
+        json!({"metadata": {"name": "s"}, "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}}).to_string();
     let made = cluster.send("POST", services, &headers, &body).await;
     assert_eq!(made.status, 201, "{}", made.text);
     // An administrator's trace is continued.

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::Cluster;
 use crate::hook::Hook;
+use crate::ownership::{applied, conflict, managers};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const NAME: &str = "endpoints.stable.example.com";
@@ -93,6 +94,12 @@ async fn every_version_shows_every_object_whatever_it_is_stored_as() {
     let all: Vec<&Value> = list["items"].as_array().unwrap().iter().map(|item| &item["hostPort"]).collect();
     assert_eq!(all, ["localhost:8080", "localhost:8080"]);
 
+    // Until it is written, be it as it is.
+    let one = format!("{}/one", at("v1"));
+    assert!(cluster.rewrite(&one).await && !cluster.rewrite(&one).await);
+    let stored = cluster.stored("/registry/stable.example.com/endpoints/a/one").await;
+    assert_eq!(parts(&serde_json::from_slice(&stored).unwrap()), second);
+
     let moved = cluster.merge(&format!("{}/one", at("v2")), &json!({"port": "9090"})).await;
     assert_eq!((moved.status, &moved.json()["port"]), (200, &json!("9090")));
     assert_eq!(cluster.get(&format!("{}/one", at("v1"))).await.json()["hostPort"], "localhost:9090");
@@ -110,6 +117,29 @@ async fn a_conversion_that_fails_is_told_in_upstreams_words() {
     assert_eq!(refused.status, 500);
     let why = "conversion webhook for stable.example.com/v1, Kind=Endpoint failed: no idea";
     assert_eq!(refused.message(), why);
+}
+
+#[tokio::test]
+async fn managers_of_different_versions_meet_through_the_webhook() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let hook = Hook::start(convert).await;
+    cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
+    cluster.found("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
+    let endpoint = |version: &str, field: &str, value: &str| {
+        let api_version = format!("stable.example.com/{version}");
+        json!({"apiVersion": api_version, "kind": "Endpoint", "metadata": {"name": "e"}, field: value})
+    };
+    let [v1, v2] = ["v1", "v2"].map(|version| format!("{}/e", at(version)));
+    applied(&cluster, &v1, "old", &endpoint("v1", "hostPort", "h:1")).await;
+    assert!(hook.asked("/crdconvert").is_empty());
+    assert_eq!(conflict(&cluster, &v2, "new", &endpoint("v2", "port", "2")).await, r#""old": .hostPort"#);
+
+    applied(&cluster, &v2, "new", &endpoint("v2", "port", "1")).await;
+    let omitted = applied(&cluster, &v2, "new", &endpoint("v2", "host", "h")).await;
+    assert_eq!(omitted["port"], "1");
+    let updated = cluster.merge(&format!("{v2}?fieldManager=third"), &json!({"port": "3"})).await;
+    assert_eq!(managers(&updated.json()), ["new", "third"]);
 }
 
 /// The steps and what is expected are those of the conformance test "CustomResourceFieldSelectors".
@@ -185,4 +215,28 @@ async fn all_who_want_one_version_share_a_conversion() {
     }
     // Once as it came, and once as it will be stored.
     assert_eq!(hook.asked("/crdconvert").len() - before, 2);
+}
+
+#[tokio::test]
+async fn a_patch_whose_answer_fails_to_convert_is_not_made_again() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let failed = std::sync::atomic::AtomicBool::new(false);
+    let hook = Hook::start(move |path, request| {
+        let is_answer = request["objects"][0]["hostPort"] == "h:2";
+        if is_answer && !failed.swap(true, std::sync::atomic::Ordering::Relaxed) {
+            return Some(json!({"result": {"status": "Failure", "message": "once"}}));
+        }
+        convert(path, request)
+    })
+    .await;
+    cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
+    cluster.found("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
+    let object = json!({"metadata": {"name": "one", "finalizers": ["a/a", "a/b"]}, "host": "h", "port": "1"});
+    assert_eq!(cluster.post(&at("v2"), &object).await.status, 201);
+    let patch =
+        json!([{"op": "remove", "path": "/metadata/finalizers/0"}, {"op": "add", "path": "/port", "value": "2"}]);
+    let (path, form) = (format!("{}/one", at("v2")), [("content-type", "application/json-patch+json")]);
+    assert_eq!(cluster.send("PATCH", &path, &form, patch.to_string()).await.status, 500);
+    assert_eq!(cluster.get(&path).await.json()["metadata"]["finalizers"], json!(["a/b"]));
 }

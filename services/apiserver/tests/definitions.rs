@@ -1,15 +1,18 @@
 //! CustomResourceDefinitions and the objects of their kinds.
 
 use serde_json::{Value, json};
+use trireme_machinery::conditions;
+use trireme_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
 use crate::harness::Cluster;
 
-const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/crontabs.stable.example.com";
-const CRONTABS: &str = "/apis/stable.example.com/v1/namespaces/a/crontabs";
+pub(crate) const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+pub(crate) const DEFINITION: &str =
+    "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/crontabs.stable.example.com";
+pub(crate) const CRONTABS: &str = "/apis/stable.example.com/v1/namespaces/a/crontabs";
 
 /// The CronTab of the documentation of definitions; `replicas` is what is said of them.
-fn definition(replicas: &Value) -> Value {
+pub(crate) fn definition(replicas: &Value) -> Value {
     json!({
         "metadata": {"name": "crontabs.stable.example.com"},
         "spec": {
@@ -28,8 +31,34 @@ fn definition(replicas: &Value) -> Value {
     })
 }
 
-async fn served(cluster: &Cluster) {
+pub(crate) async fn served(cluster: &Cluster) {
     cluster.found("the kind is served", || async { (cluster.get(CRONTABS).await.status == 200).then_some(()) }).await;
+}
+
+/// Defines CronTabs under another name; answers the path of the definition.
+async fn define_as(cluster: &Cluster, plural: &str, group: &str, kind: &str) -> String {
+    let (mut definition, name) = (definition(&json!({"type": "integer"})), format!("{plural}.{group}"));
+    definition["metadata"] = json!({"name": name, "annotations": {"api-approved.kubernetes.io": "unapproved"}});
+    definition["spec"]["group"] = json!(group);
+    definition["spec"]["names"] = json!({"plural": plural, "kind": kind});
+    let made = cluster.post(DEFINITIONS, &definition).await;
+    assert_eq!(made.status, 201, "{}", made.text);
+    format!("{DEFINITIONS}/{name}")
+}
+
+/// Waits until a condition of a definition has this reason.
+async fn reaches(cluster: &Cluster, path: &str, ty: &str, reason: &str) {
+    let look = async || (conditions::find(&cluster.get(path).await.json(), ty)?["reason"] == reason).then_some(());
+    cluster.found(reason, look).await;
+}
+
+async fn gone(cluster: &Cluster, path: &str) {
+    cluster.found(path, async || (cluster.get(path).await.status == 404).then_some(())).await;
+}
+
+async fn put_in_store(cluster: &Cluster, key: &str, value: String) {
+    let request = PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() };
+    cluster.store().await.put(request).await.unwrap();
 }
 
 #[tokio::test]
@@ -83,9 +112,7 @@ async fn a_kind_lives_as_long_as_its_definition_and_its_objects_survive_a_restar
     }
 
     assert_eq!(cluster.delete(DEFINITION).await.status, 200);
-    cluster
-        .found("the definition goes", || async { (cluster.get(DEFINITION).await.status == 404).then_some(()) })
-        .await;
+    gone(&cluster, DEFINITION).await;
     assert_eq!(cluster.get(CRONTABS).await.status, 404);
     // Nothing is left for who defines it again.
     cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
@@ -101,16 +128,146 @@ async fn a_definition_waits_for_an_object_that_somebody_still_needs() {
     served(&cluster).await;
     let held = json!({"metadata": {"name": "x", "finalizers": ["example.com/mine"]}});
     assert_eq!(cluster.post(CRONTABS, &held).await.status, 201);
-    cluster.delete(DEFINITION).await;
+    let mut watch = cluster.watch(&format!("{CRONTABS}?watch=true")).await;
+    let marked = cluster.delete(DEFINITION).await.json();
+    assert_eq!(conditions::find(&marked, "Terminating").unwrap()["reason"], "InstanceDeletionPending");
+    reaches(&cluster, DEFINITION, "Terminating", "InstanceDeletionInProgress").await;
     let object = format!("{CRONTABS}/x");
     let deleted =
         || async { cluster.get(&object).await.json()["metadata"]["deletionTimestamp"].as_str().map(str::to_owned) };
     cluster.found("the object is to be deleted", deleted).await;
     // Nothing new begins there.
-    assert_eq!(cluster.post(CRONTABS, &json!({"metadata": {"name": "y"}})).await.status, 405);
+    let new = json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "y"}});
+    let apply = [("content-type", "application/apply-patch+yaml")];
+    let applied = cluster.send("PATCH", &format!("{CRONTABS}/y?fieldManager=m"), &apply, new.to_string()).await;
+    for refused in [cluster.post(CRONTABS, &new).await, applied] {
+        assert_eq!(refused.status, 403, "{}", refused.text);
+        assert!(refused.message().ends_with("create not allowed while custom resource definition is terminating"));
+    }
+    let group = cluster.get("/apis/stable.example.com/v1").await.json();
+    assert_eq!(group["resources"][0]["verbs"], json!(["delete", "deletecollection", "get", "list", "watch"]));
     assert_eq!(cluster.get(DEFINITION).await.status, 200);
     assert_eq!(cluster.merge(&object, &json!({"metadata": {"finalizers": null}})).await.status, 200);
-    cluster
-        .found("the definition goes", || async { (cluster.get(DEFINITION).await.status == 404).then_some(()) })
-        .await;
+    gone(&cluster, DEFINITION).await;
+    for change in ["ADDED", "MODIFIED", "DELETED"] {
+        assert_eq!(watch.change().await.0, change);
+    }
+    assert_eq!(watch.next().await, None);
+}
+
+#[tokio::test]
+async fn objects_outlive_a_definition_whose_finalizer_is_taken_away() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
+    served(&cluster).await;
+    cluster.post(CRONTABS, &json!({"metadata": {"name": "x", "finalizers": ["example.com/mine"]}})).await;
+    cluster.delete(DEFINITION).await;
+    cluster.merge(DEFINITION, &json!({"metadata": {"finalizers": null}})).await;
+    gone(&cluster, CRONTABS).await;
+    cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
+    served(&cluster).await;
+    let cached = cluster.get(&format!("{CRONTABS}?resourceVersion=0")).await.json();
+    assert_eq!(cached["items"][0]["metadata"]["name"], "x");
+}
+
+#[tokio::test]
+async fn an_unreadable_object_holds_up_nothing_but_its_own_definition() {
+    const KEY: &str = "/registry/stable.example.com/crontabs/a/x";
+    let mut cluster = Cluster::start().await;
+    cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
+    served(&cluster).await;
+    put_in_store(&cluster, KEY, "garbage".to_owned()).await;
+    cluster.delete(DEFINITION).await;
+    reaches(&cluster, DEFINITION, "Terminating", "InstanceDeletionFailed").await;
+    cluster.kill_api();
+    cluster.start_api(&[]);
+    cluster.ready().await;
+
+    let later = define_as(&cluster, "widgets", "stable.example.com", "Widget").await;
+    reaches(&cluster, &later, "Established", "InitialNamesAccepted").await;
+    cluster.delete(&later).await;
+    gone(&cluster, &later).await;
+    let repair = DeleteRangeRequest { key: KEY.into(), ..DeleteRangeRequest::default() };
+    cluster.store().await.delete_range(repair).await.unwrap();
+    gone(&cluster, DEFINITION).await;
+}
+
+#[tokio::test]
+async fn a_name_that_comes_free_goes_to_one_of_those_that_wait_for_it() {
+    let cluster = Cluster::start().await;
+    let holder = define_as(&cluster, "holders", "example.com", "Thing").await;
+    let first = define_as(&cluster, "firsts", "example.com", "Thing").await;
+    let second = define_as(&cluster, "seconds", "example.com", "Thing").await;
+    reaches(&cluster, &second, "NamesAccepted", "ListKindConflict").await;
+    cluster.delete(&holder).await;
+    reaches(&cluster, &first, "Established", "InitialNamesAccepted").await;
+    // When a later definition is settled, so is the second.
+    let later = define_as(&cluster, "widgets", "example.com", "Widget").await;
+    reaches(&cluster, &later, "Established", "InitialNamesAccepted").await;
+    assert!(!conditions::holds(&cluster.get(&second).await.json(), "Established"));
+    cluster.delete(&second).await;
+    gone(&cluster, &second).await;
+}
+
+#[tokio::test]
+async fn a_definition_neither_replaces_nor_deletes_what_is_built_in() {
+    let cluster = Cluster::start().await;
+    for (plural, group, name) in
+        [("apiservices", "apiregistration.k8s.io", "v1.apps"), ("clusterroles", "rbac.authorization.k8s.io", "admin")]
+    {
+        let object = format!("/apis/{group}/v1/{plural}/{name}");
+        let uid = async || cluster.get(&object).await.json()["metadata"]["uid"].as_str().map(str::to_owned);
+        let before = Some(cluster.found(name, uid).await);
+        let shadow = define_as(&cluster, plural, group, "Shadow").await;
+        reaches(&cluster, &shadow, "Established", "InitialNamesAccepted").await;
+        assert_eq!(uid().await, before);
+        cluster.delete(&shadow).await;
+        gone(&cluster, &shadow).await;
+        assert_eq!(uid().await, before);
+    }
+}
+
+#[tokio::test]
+async fn deprecated_versions_warn() {
+    let cluster = Cluster::start().await;
+    let mut definition = definition(&json!({"type": "integer"}));
+    let versions = definition["spec"]["versions"].as_array_mut().unwrap();
+    for (name, warning) in [("v1alpha1", Some("see the guide")), ("v1beta1", None), ("v2", None)] {
+        let schema = versions[0]["schema"].clone();
+        versions.push(
+            json!({"name": name, "served": true, "schema": schema, "deprecated": true, "deprecationWarning": warning}),
+        );
+    }
+    cluster.post(DEFINITIONS, &definition).await;
+    served(&cluster).await;
+    assert!(!cluster.get(CRONTABS).await.headers.contains_key("warning"));
+    let at = |version: &str| CRONTABS.replace("v1", version);
+    for (path, warning) in [
+        (at("v1alpha1"), "see the guide"),
+        (at("v1beta1"), "stable.example.com/v1beta1 CronTab is deprecated; use stable.example.com/v1 CronTab"),
+        (at("v2"), "stable.example.com/v2 CronTab is deprecated"),
+        ("/api/v1/componentstatuses".to_owned(), "v1 ComponentStatus is deprecated in v1.19+"),
+    ] {
+        assert_eq!(cluster.get(&path).await.headers["warning"], format!("299 - {warning:?}"));
+    }
+}
+
+#[tokio::test]
+async fn mistakes_about_a_status_are_refused() {
+    let cluster = Cluster::start().await;
+    let mut definition = definition(&json!({"type": "integer"}));
+    definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["anyOf"] = json!([{"required": ["spec"]}]);
+    cluster.post(DEFINITIONS, &definition).await;
+    served(&cluster).await;
+    let absent = cluster.get(&format!("{CRONTABS}/x/status")).await;
+    assert_eq!(absent.message(), r#"crontabs.stable.example.com "x" not found"#);
+
+    definition["spec"]["versions"][0]["subresources"] = json!({"status": {}});
+    let refused = cluster.merge(DEFINITION, &definition).await.message();
+    assert!(refused.ends_with("allowed at the root of the schema if the status subresource is enabled"), "{refused}");
+
+    let misnamed = json!({"status": {"acceptedNames": {"plural": "a/b"}}});
+    let refused = cluster.merge(&format!("{DEFINITION}/status"), &misnamed).await.message();
+    assert!(refused.contains(r#"status.acceptedNames.plural: Invalid value: "a/b""#), "{refused}");
 }

@@ -1,5 +1,6 @@
 //! What a caller may not do by a detour.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use trireme_pki::{AuthorityName, Identity, Pki};
 use trireme_proto::resources::v1::Request;
@@ -10,12 +11,32 @@ use crate::harness::{Answer, Cluster, PATIENCE};
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/a/leases/l";
 
 /// Asks until the answer is as wanted: what a request is judged by reaches the judges a moment later.
-async fn until(what: &str, ask: impl AsyncFn() -> Answer, wanted: impl Fn(&Answer) -> bool) -> Answer {
+pub(crate) async fn until(what: &str, ask: impl AsyncFn() -> Answer, wanted: impl Fn(&Answer) -> bool) -> Answer {
     let look = async || Some(ask().await).filter(|answer| wanted(answer));
     match poll::found(what, PATIENCE, look).await {
         Ok(answer) => answer,
         Err(error) => panic!("{error}: {:?}", ask().await),
     }
+}
+
+/// Gives everybody a rule in a namespace, or with an empty one in all; and waits until that holds.
+pub(crate) async fn grant(cluster: &Cluster, namespace: &str, rule: Value) {
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    let metadata = json!({"generateName": "granted-"});
+    let role = cluster.post(&format!("{rbac}/clusterroles"), &json!({"metadata": metadata, "rules": [rule]})).await;
+    let binding = json!({
+        "metadata": metadata,
+        "roleRef": {"kind": "ClusterRole", "name": role.json()["metadata"]["name"]},
+        "subjects": [{"kind": "Group", "name": "system:authenticated"}],
+    });
+    let bindings = match namespace {
+        "" => format!("{rbac}/clusterrolebindings"),
+        _ => format!("{rbac}/namespaces/{namespace}/rolebindings"),
+    };
+    let bound = cluster.post(&bindings, &binding).await;
+    assert_eq!(bound.status, 201, "{}", bound.text);
+    // Answered once the cache has it.
+    assert_eq!(cluster.get(&format!("{bindings}?resourceVersion={}", bound.version())).await.status, 200);
 }
 
 /// Lets alice do these to Leases.
@@ -123,7 +144,7 @@ async fn the_proxy_leads_neither_to_the_server_nor_to_its_link() {
 }
 
 #[tokio::test]
-async fn an_eviction_of_another_pod_costs_no_budget() {
+async fn only_an_eviction_that_is_made_costs_budget() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let pod = pod(&cluster, "192.0.2.7").await;
@@ -133,7 +154,7 @@ async fn an_eviction_of_another_pod_costs_no_budget() {
     assert_eq!(cluster.post(budgets, &budget).await.status, 201);
     let status = json!({
         "observedGeneration": 1,
-        "disruptionsAllowed": 5,
+        "disruptionsAllowed": 1,
         "currentHealthy": 6,
         "desiredHealthy": 1,
         "expectedPods": 6,
@@ -155,10 +176,55 @@ async fn an_eviction_of_another_pod_costs_no_budget() {
         assert_eq!((refused.status, refused.reason().as_str()), (409, "Conflict"), "{}", refused.text);
         assert!(refused.message().contains("in the precondition"), "{}", refused.text);
     }
-    assert_eq!(left().await, 5);
+    for (namespace, options, code) in [
+        ("b", json!({}), 400),
+        ("a", json!({"propagationPolicy": "Sideways"}), 422),
+        ("a", json!({"ignoreStoreReadErrorWithClusterBreakingPotential": true}), 422),
+        ("a", json!({"dryRun": ["All"]}), 201),
+    ] {
+        let metadata = json!({"name": "p", "namespace": namespace});
+        let body =
+            json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata, "deleteOptions": options});
+        assert_eq!(cluster.post("/api/v1/namespaces/a/pods/p/eviction", &body).await.status, code, "{body}");
+    }
+    assert_eq!(left().await, 1);
     let evicted = evict(json!({"uid": pod["metadata"]["uid"]})).await;
     assert_eq!(evicted.status, 201, "{}", evicted.text);
-    assert_eq!(left().await, 4);
+    assert_eq!(left().await, 0);
+    let budget = cluster.get(&format!("{budgets}/b")).await.json();
+    let said =
+        ["type", "status", "reason", "observedGeneration"].map(|field| &budget["status"]["conditions"][0][field]);
+    assert_eq!(json!(said), json!(["DisruptionAllowed", "False", "InsufficientPods", 1]));
+}
+
+#[tokio::test]
+async fn a_node_names_no_claims_and_no_other_node() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    pod(&cluster, "192.0.2.7").await;
+    let node = [("impersonate-user", "system:node:n"), ("impersonate-group", "system:nodes")];
+    let patching = [node[0], node[1], ("content-type", "application/merge-patch+json")];
+    let claim = json!({"resourceClaimName": "other"});
+    for (status, what) in [
+        (json!({"extendedResourceClaimStatus": claim}), "extended resource claim status"),
+        (json!({"nodeAllocatableResourceClaimStatuses": [claim]}), "node allocatable resource claim statuses"),
+    ] {
+        let patch = json!({"status": status}).to_string();
+        let refused = cluster.send("PATCH", "/api/v1/namespaces/a/pods/p/status", &patching, &patch).await;
+        assert_eq!(refused.message(), format!("pods \"p\" is forbidden: node \"n\" cannot update {what}"));
+    }
+    let ask = async |name: &str| {
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        let pem = params.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let request = BASE64_STANDARD.encode(pem);
+        let spec =
+            json!({"request": request, "signerName": "kubernetes.io/kubelet-serving", "usages": ["server auth"]});
+        let body = json!({"metadata": {"name": "r"}, "spec": spec}).to_string();
+        cluster.send("POST", "/apis/certificates.k8s.io/v1/certificatesigningrequests", &node, &body).await
+    };
+    assert!(ask("system:node:m").await.message().ends_with("can only create a node CSR with CN=system:node:n"));
+    assert_eq!(ask("system:node:n").await.status, 201);
 }
 
 #[tokio::test]

@@ -355,6 +355,20 @@ impl Cluster {
         trireme_proto::etcdserverpb::kv_client::KvClient::new(channel.connect().await.unwrap())
     }
 
+    /// The value of a key in the store.
+    pub(crate) async fn stored(&self, key: &str) -> Bytes {
+        let request = trireme_proto::etcdserverpb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
+        self.store().await.range(request).await.unwrap().into_inner().kvs.pop().expect(key).value
+    }
+
+    /// Puts an object back as it is read, as `kubectl get -o json | kubectl replace -f -` does. Answers whether it was written.
+    pub(crate) async fn rewrite(&self, path: &str) -> bool {
+        let read = self.get(path).await;
+        let put = self.put(path, &read.json()).await;
+        assert_eq!((read.status, put.status), (200, 200), "{}\n{}", read.text, put.text);
+        put.version() != read.version()
+    }
+
     /// The gRPC door, as a component of this name.
     pub(crate) async fn door(&self, identity: &str) -> Door {
         self.try_door(identity).await.unwrap()

@@ -10,11 +10,11 @@ use serde_json::json;
 use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status};
-use trireme_proto::etcdserverpb::RangeRequest;
 use trireme_proto::kms::v2 as api;
 use trireme_proto::kms::v2::key_management_service_server::{KeyManagementService, KeyManagementServiceServer};
+use trireme_testkit::poll;
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, PATIENCE};
 
 /// A plugin that writes keys down as base64, as upstream's tests have one.
 #[derive(Clone, Default)]
@@ -67,9 +67,7 @@ impl KeyManagementService for Plugin {
 
 /// Which key of the plugin a stored Secret is sealed with.
 async fn stored(cluster: &Cluster, name: &str) -> String {
-    let key = format!("/registry/secrets/a/{name}").into_bytes().into();
-    let range = cluster.store().await.range(RangeRequest { key, ..RangeRequest::default() }).await.unwrap();
-    let value = range.into_inner().kvs.pop().unwrap().value;
+    let value = cluster.stored(&format!("/registry/secrets/a/{name}")).await;
     let sealed = value.strip_prefix(b"k8s:enc:kms:v2:plugin:").expect("not sealed by the plugin");
     assert!(!sealed.windows(6).any(|part| part == b"hidden"));
     let object = <api::EncryptedObject as prost::Message>::decode(sealed).unwrap();
@@ -141,4 +139,11 @@ async fn a_plugin_keeps_the_keys_of_secrets() {
     };
     cluster.found("the secrets", all).await;
     write(&cluster, "third").await;
+
+    // Another seed is no reason to write; another key is, also one that comes while the server runs (it asks every 20 seconds).
+    let second = "/api/v1/namespaces/a/secrets/second";
+    assert!(!cluster.rewrite(second).await);
+    plugin.key.store(2, Ordering::SeqCst);
+    poll::found("the new key", 2 * PATIENCE, async || cluster.rewrite(second).await.then_some(())).await.unwrap();
+    assert_eq!(stored(&cluster, "second").await, "2");
 }

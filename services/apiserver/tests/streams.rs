@@ -192,3 +192,70 @@ async fn a_token_among_the_protocols_ends_here() {
     assert!(told.contains("\r\nsec-websocket-protocol: v5.channel.k8s.io\r\n"), "{told}");
     assert!(!told.contains("bearer"), "{told}");
 }
+
+/// Asks for a WebSocket with the key of RFC 6455's example.
+async fn websocket(cluster: &Cluster, path: &str, header: &str) -> tokio_rustls::client::TlsStream<TcpStream> {
+    let mut client = cluster.connect().await;
+    let request = format!(
+        "GET {path} HTTP/1.1\r\nHost: localhost\r\n{}Connection: Upgrade\r\nUpgrade: websocket\r\nOrigin: https://localhost\r\n\
+         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n{header}\r\n\r\n",
+        cluster.authorization()
+    );
+    client.write_all(request.as_bytes()).await.unwrap();
+    client
+}
+
+const TEXT: u8 = 0x81;
+const BINARY: u8 = 0x82;
+const CLOSE: u8 = 0x88;
+
+/// The first byte of a frame, and what it carries.
+async fn frame(stream: &mut (impl AsyncRead + Unpin)) -> (u8, Vec<u8>) {
+    let first = timeout(PATIENCE, stream.read_u8()).await.expect("no frame comes").unwrap();
+    let length = match stream.read_u8().await.unwrap() {
+        126 => stream.read_u16().await.unwrap(),
+        short => short.into(),
+    };
+    let mut data = vec![0; length.into()];
+    stream.read_exact(&mut data).await.unwrap();
+    (first, data)
+}
+
+#[tokio::test]
+async fn a_websocket_carries_a_watch_event_by_event() {
+    let cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    for name in ["x", "y"] {
+        cluster.post(&maps, &json!({"metadata": {"name": name}})).await;
+    }
+    for (accept, kind, begin) in [
+        ("Accept: application/json", TEXT, &br#"{"type":"ADDED","object":{"#[..]),
+        ("Accept: application/vnd.kubernetes.protobuf", BINARY, b"\x0a\x05ADDED"),
+    ] {
+        let mut client = websocket(&cluster, &format!("{maps}?watch=1&timeoutSeconds=1"), accept).await;
+        let answer = head(&mut client).await;
+        assert!(answer.starts_with("http/1.1 101 ") && answer.contains("s3pplmbitxaq9kygzzhzrbk+xoo="), "{answer}");
+        for _ in ["x", "y"] {
+            let (first, event) = frame(&mut client).await;
+            assert!(first == kind && event.starts_with(begin), "{first} {}", event.escape_ascii());
+        }
+        assert_eq!(frame(&mut client).await.0, CLOSE);
+    }
+}
+
+#[tokio::test]
+async fn a_websocket_carries_a_log() {
+    let cluster = Cluster::start().await;
+    let kubelet = Kubelet::of(&cluster).await;
+    for (protocol, kind, line) in [("binary.k8s.io", BINARY, "hi\n"), ("base64.binary.k8s.io", TEXT, "aGkK")] {
+        let offer = format!("Sec-WebSocket-Protocol: other, {protocol}");
+        let mut client = websocket(&cluster, "/api/v1/namespaces/a/pods/p/log", &offer).await;
+        let (_, mut log) = kubelet.asked().await;
+        log.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 3\r\n\r\nhi\n").await.unwrap();
+        let answer = head(&mut client).await;
+        assert!(answer.contains(&format!("\r\nsec-websocket-protocol: {protocol}\r\n")), "{answer}");
+        assert_eq!(frame(&mut client).await, (kind, Vec::new()));
+        assert_eq!(frame(&mut client).await, (kind, line.into()));
+        assert_eq!(frame(&mut client).await.0, CLOSE);
+    }
+}

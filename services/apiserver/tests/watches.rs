@@ -86,3 +86,14 @@ async fn a_watch_resumes_after_the_server_died() {
         assert_eq!(watch.change().await, change("ADDED", &format!("x{n}")));
     }
 }
+
+#[tokio::test]
+async fn no_time_and_endless_time_are_long_times() {
+    let cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    let mut default = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds=0")).await;
+    let mut endless = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds={}", i64::MAX)).await;
+    cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
+    assert_eq!(default.change().await, change("ADDED", "x"));
+    assert_eq!(endless.change().await, change("ADDED", "x"));
+}

@@ -15,6 +15,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use trireme_machinery::codec::deep;
 use trireme_machinery::gvk;
 use trireme_machinery::status::{Reason, Status};
 use trireme_service::tasks::{OnPanic, Tasks};
@@ -298,7 +299,7 @@ impl Transport for Rest {
     fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Answer> {
         Box::pin(async move {
             let (body, warnings) = self.exchange(request, trace).await?;
-            let revision = serde_json::from_slice::<MetaObject>(&body).map_or(0, |o| o.revision());
+            let revision = deep::from_slice::<MetaObject>(&body).map_or(0, |o| o.revision());
             Ok(Answer { body, revision, warnings, cause: Cause::default() })
         })
     }
@@ -306,7 +307,7 @@ impl Transport for Rest {
     fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Listed> {
         Box::pin(async move {
             let (body, _) = self.exchange(request, trace).await?;
-            let list: RawList<'_> = serde_json::from_slice(&body).map_err(|e| Error::decode("list", e))?;
+            let list: RawList<'_> = deep::from_slice(&body).map_err(|e| Error::decode("list", e))?;
             let items = list.items.unwrap_or_default();
             let items = items
                 .into_iter()
@@ -381,7 +382,7 @@ async fn read_watch(mut body: Incoming, send: mpsc::Sender<Result<RawEvent, Erro
 }
 
 fn parse_event(line: &Bytes) -> Result<RawEvent, Error> {
-    let event: RawWatchEvent<'_> = serde_json::from_slice(line).map_err(|e| Error::decode("watch event", e))?;
+    let event: RawWatchEvent<'_> = deep::from_slice(line).map_err(|e| Error::decode("watch event", e))?;
     let object = line.slice_ref(event.object.get().as_bytes());
     let raw = |object| RawObject { object, revision: 0, cause: Cause::default() };
     match event.r#type {
@@ -389,11 +390,11 @@ fn parse_event(line: &Bytes) -> Result<RawEvent, Error> {
         "MODIFIED" => Ok(RawEvent::Modified(raw(object))),
         "DELETED" => Ok(RawEvent::Deleted(raw(object))),
         "BOOKMARK" => {
-            let object: MetaObject = serde_json::from_slice(&object).map_err(|e| Error::decode("bookmark", e))?;
+            let object: MetaObject = deep::from_slice(&object).map_err(|e| Error::decode("bookmark", e))?;
             Ok(RawEvent::Bookmark(object.revision()))
         }
         "ERROR" => {
-            let status: Status = serde_json::from_slice(&object).map_err(|e| Error::decode("watch error", e))?;
+            let status: Status = deep::from_slice(&object).map_err(|e| Error::decode("watch error", e))?;
             Err(status.into())
         }
         other => Err(Error::decode("watch event", format!("unknown type {other:?}"))),

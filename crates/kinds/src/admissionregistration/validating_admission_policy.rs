@@ -11,8 +11,10 @@ use trireme_machinery::names;
 use super::validate::expression;
 use crate::cells;
 use crate::check::Node;
+use crate::conditions;
 use crate::definition::Definition;
 use crate::rules::NameRule;
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 
 /// What it is.
@@ -23,7 +25,7 @@ pub(crate) fn definition() -> Definition {
         .cluster()
         .category("api-extensions")
         .generation()
-        .status()
+        .status(Strategy::checked(validate_status).resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
         .check(validate)
@@ -108,4 +110,15 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         }
         seen.insert(key);
     }
+}
+
+fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    let status = Node::of(new, "status");
+    for warning in status.get("typeChecking").list("expressionWarnings") {
+        warning.required("warning", errors);
+        if warning.str("fieldRef").trim().is_empty() {
+            errors.push(field::required(&warning.path.child("fieldRef"), ""));
+        }
+    }
+    conditions::validate(&status, errors);
 }

@@ -1,13 +1,16 @@
 //! CustomResourceDefinition (v1 of apiextensions.k8s.io).
 
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_machinery::field::ErrorList;
+use trireme_machinery::{conditions, meta, time};
 
 use super::props::Props;
 use super::{formats, validate};
 use crate::check::Node;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 
 /// Keeps a definition until its objects are gone.
 pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
@@ -16,13 +19,13 @@ pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
 pub(crate) fn definition() -> Definition {
     Definition::new("apiextensions.k8s.io", "v1", "CustomResourceDefinition", "customresourcedefinitions")
         .free_finalizers()
-        .ends_with(CLEANUP)
+        .terminates()
         .cluster()
         .short(&["crd", "crds"])
         .category("api-extensions")
         .stored_at("apiextensions.k8s.io/customresourcedefinitions")
         .generation()
-        .status()
+        .status(Strategy::checked(validate::update_status))
         .conditional_update()
         .hooks(CustomResourceDefinition)
 }
@@ -37,6 +40,14 @@ impl Hooks for CustomResourceDefinition {
 
     fn prepare_update(&self, new: &mut Value, _: &Value, _: &Context<'_>) {
         note_stored(new);
+    }
+
+    fn prepare_termination(&self, new: &mut Value, old: &Value, now: Timestamp) {
+        // Upstream heeds no propagation policy here.
+        meta::set_finalizers(new, meta::finalizers(old));
+        meta::add_finalizer(new, CLEANUP);
+        let message = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
+        conditions::set(new, "Terminating", true, "InstanceDeletionPending", message, &time::format(now));
     }
 
     fn validate(&self, definition: &Value, _: &Context<'_>) -> ErrorList {

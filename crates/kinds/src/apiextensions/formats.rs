@@ -1,57 +1,37 @@
-//! The formats of texts that are checked; any other is only a note.
+//! The formats that are checked, as kube-openapi's `strfmt` has them; any other is only a note.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::Ipv6Addr;
 use std::sync::LazyLock;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use jiff::Timestamp;
 use jiff::civil::Date;
 use regex::Regex;
-use trireme_machinery::{cidr, duration};
+use trireme_machinery::names;
 
-static UUID: LazyLock<Option<Regex>> =
-    LazyLock::new(|| Regex::new("(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{12}$").ok());
-static MAC: LazyLock<Option<Regex>> =
-    LazyLock::new(|| Regex::new("(?i)^([0-9a-f]{2}[:-]){5}([0-9a-f]{2}[:-][0-9a-f]{2}[:-])?[0-9a-f]{2}$").ok());
-static HOSTNAME: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    Regex::new(r"^([a-zA-Z0-9\p{S}\p{L}]((-?[a-zA-Z0-9\p{S}\p{L}]{0,62})?)|([a-zA-Z0-9\p{S}\p{L}](([a-zA-Z0-9-\p{S}\p{L}]{0,61}[a-zA-Z0-9\p{S}\p{L}])?)(\.)){1,}([a-zA-Z\p{L}]){2,63})$").ok()
-});
+/// Whether a text matches a pattern, which is compiled once.
+macro_rules! is_match {
+    ($text:expr, $pattern:expr) => {{
+        static PATTERN: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new($pattern).ok());
+        PATTERN.as_ref().is_some_and(|pattern| pattern.is_match($text))
+    }};
+}
 
-/// The formats that schemas of texts may name, without dashes.
-const KNOWN: [&str; 26] = [
-    "bsonobjectid",
-    "uri",
-    "email",
-    "hostname",
-    "ipv4",
-    "ipv6",
-    "cidr",
-    "mac",
-    "uuid",
-    "uuid3",
-    "uuid4",
-    "uuid5",
-    "isbn",
-    "isbn10",
-    "isbn13",
-    "creditcard",
-    "ssn",
-    "hexcolor",
-    "rgbcolor",
-    "byte",
-    "password",
-    "date",
-    "duration",
-    "datetime",
-    "k8sshortname",
-    "k8slongname",
+const SECOND: i64 = 1_000_000_000;
+/// The units of durations: their symbols, what their names begin with, and their nanoseconds.
+const UNITS: [(&[&str], &str, i64); 8] = [
+    (&["ns"], "nano", 1),
+    (&["us", "µs"], "micro", 1_000),
+    (&["ms"], "milli", 1_000_000),
+    (&["s"], "sec", SECOND),
+    (&["m"], "min", 60 * SECOND),
+    (&["h", "hr"], "hour", 3600 * SECOND),
+    (&["d"], "day", 24 * 3600 * SECOND),
+    (&["w", "wk"], "week", 7 * 24 * 3600 * SECOND),
 ];
 
 /// Whether a schema of this type may name this format. Any other means nothing.
 pub(super) fn is_known(ty: &str, format: &str) -> bool {
     match ty {
-        "" | "string" => KNOWN.contains(&format.replace('-', "").as_str()),
+        "" | "string" => check(format).is_some(),
         "integer" => matches!(format, "int32" | "int64"),
         "number" => matches!(format, "float" | "double"),
         _ => false,
@@ -60,20 +40,179 @@ pub(super) fn is_known(ty: &str, format: &str) -> bool {
 
 /// Whether a text has a format.
 pub(super) fn fits(format: &str, text: &str) -> bool {
-    let matches = |pattern: &LazyLock<Option<Regex>>| pattern.as_ref().is_none_or(|pattern| pattern.is_match(text));
-    match format.replace('-', "").as_str() {
-        "datetime" => text.parse::<Timestamp>().is_ok(),
-        "date" => text.len() == 10 && text.parse::<Date>().is_ok(),
-        "ipv4" => text.parse::<Ipv4Addr>().is_ok(),
-        "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
-        "cidr" => cidr::parse(text).is_some(),
-        "byte" => STANDARD.decode(text).is_ok(),
-        "uuid" | "uuid3" | "uuid4" | "uuid5" => matches(&UUID),
-        "mac" => matches(&MAC),
-        "hostname" => matches(&HOSTNAME),
-        "duration" => duration::parse(text).is_ok(),
-        "email" => text.split_once('@').is_some_and(|(name, host)| !name.is_empty() && !host.is_empty()),
-        "uri" => text.split_once(':').is_some_and(|(scheme, rest)| !scheme.is_empty() && !rest.is_empty()),
+    check(format).is_none_or(|fits| fits(text))
+}
+
+/// Whether a type of this format has room for a number.
+pub(super) fn holds(ty: &str, format: &str, number: f64) -> bool {
+    match (ty, format) {
+        ("integer", "int32") => f64::from(number as i32) == number,
+        ("integer", _) => number as i64 as f64 == number,
+        ("number", "float") => (number as f32).is_finite(),
         _ => true,
+    }
+}
+
+/// The nanoseconds of a duration as Go writes it, or as Scala does: `3 days`, `1w2d`.
+pub(super) fn duration(text: &str) -> Option<i64> {
+    static TERM: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"([0-9]+)\s*([A-Za-zµ]+)").ok());
+    let nanos = |term: regex::Captures<'_>| {
+        let unit = term[2].to_ascii_lowercase();
+        let (.., each) = UNITS.iter().find(|(symbols, name, _)| symbols.contains(&&*unit) || unit.starts_with(name))?;
+        Some(term[1].parse::<i64>().ok()?.saturating_mul(*each))
+    };
+    let as_scala = || TERM.as_ref()?.captures_iter(text).filter_map(nanos).reduce(i64::saturating_add);
+    trireme_machinery::duration::parse(text).ok().or_else(as_scala)
+}
+
+/// The check of a format of texts. Dashes in its name do not count.
+fn check(format: &str) -> Option<fn(&str) -> bool> {
+    Some(match format.replace('-', "").as_str() {
+        "bsonobjectid" => |text| is_match!(text, "^[[:xdigit:]]{24}$"),
+        "byte" => |text| text.len().is_multiple_of(4) && is_match!(text, "^[A-Za-z0-9+/]+={0,2}$"),
+        "cidr" => is_cidr,
+        "creditcard" => is_credit_card,
+        "date" => is_date,
+        "datetime" => is_date_time,
+        "duration" => |text| duration(text).is_some(),
+        "email" => |text| text.split_once('@').is_some_and(|(name, host)| !name.is_empty() && !host.is_empty()),
+        "hexcolor" => |text| is_match!(text, "^#?([[:xdigit:]]{3}){1,2}$"),
+        "hostname" => is_hostname,
+        "ipv4" => |text| text.contains('.') && address_bits(text).is_some(),
+        "ipv6" => |text| text.parse::<Ipv6Addr>().is_ok(),
+        "isbn" => |text| is_isbn10(text) || is_isbn13(text),
+        "isbn10" => is_isbn10,
+        "isbn13" => is_isbn13,
+        "k8slongname" => |text| names::is_dns1123_subdomain(text).is_empty(),
+        "k8sshortname" => |text| names::is_dns1123_label(text).is_empty(),
+        "mac" => is_mac,
+        "password" => |_| true,
+        "rgbcolor" => is_rgb_color,
+        "ssn" => |text| is_match!(text, "^[0-9]{3}[- ][0-9]{2}[- ][0-9]{4}$"),
+        "uri" => is_uri,
+        "uuid" => is_uuid,
+        "uuid3" => |text| is_uuid(text) && is_match!(&text.replace('-', ""), "^.{12}3"),
+        "uuid4" => |text| is_uuid(text) && is_match!(&text.replace('-', ""), "^.{12}4...[89abAB]"),
+        "uuid5" => |text| is_uuid(text) && is_match!(&text.replace('-', ""), "^.{12}5...[89abAB]"),
+        _ => return None,
+    })
+}
+
+fn is_date(text: &str) -> bool {
+    text.len() == 10 && text.parse::<Date>().is_ok()
+}
+
+fn is_date_time(text: &str) -> bool {
+    let Some((date, time)) = text.split_once(['T', 't']) else { return false };
+    is_date(date) && is_match!(time, "^([01][0-9]|2[0-3])(:[0-5][0-9]){2}(.[0-9]+)?([Zz]|[+-][0-9]{2}:[0-9]{2})$")
+}
+
+/// An absolute path, or something with a scheme and no space in its host.
+fn is_uri(text: &str) -> bool {
+    is_match!(text, "^(/|[A-Za-z][A-Za-z0-9+.-]*:)[^[:cntrl:]]*$") && !is_match!(text, "^[^/]+://[^/?]* ")
+}
+
+fn is_uuid(text: &str) -> bool {
+    is_match!(text, "^[[:xdigit:]]{8}(-?[[:xdigit:]]{4}){3}-?[[:xdigit:]]{12}$")
+}
+
+/// Labels before a top-level domain of letters; or one alone, which may have a dash only in its second place.
+fn is_hostname(text: &str) -> bool {
+    let is_short = text.len() <= 255 && text.split('.').all(|label| label.len() <= 63);
+    is_short
+        && (is_match!(text, r"^([0-9\pS\pL]([-0-9\pS\pL]*[0-9\pS\pL])?\.)+\pL{2,}$")
+            || is_match!(text, r"^[0-9\pS\pL]-?[0-9\pS\pL]*$"))
+}
+
+/// How many bits an IP address has. The numbers of IPv4 may have zeros in front.
+fn address_bits(text: &str) -> Option<u8> {
+    if text.split('.').count() == 4 && text.split('.').all(|number| decimal(number).is_some()) {
+        return Some(32);
+    }
+    text.parse::<Ipv6Addr>().ok().map(|_| 128)
+}
+
+fn decimal(text: &str) -> Option<u8> {
+    text.parse().ok().filter(|_| !text.starts_with('+'))
+}
+
+fn is_cidr(text: &str) -> bool {
+    let bits = text.split_once('/').and_then(|(address, prefix)| address_bits(address).zip(decimal(prefix)));
+    bits.is_some_and(|(address, prefix)| prefix <= address)
+}
+
+/// 6, 8 or 20 bytes, in groups of one or two.
+fn is_mac(text: &str) -> bool {
+    [(':', 2), ('-', 2), ('.', 4)].into_iter().any(|(separator, digits)| {
+        let is_group = |group: &str| group.len() == digits && group.bytes().all(|byte| byte.is_ascii_hexdigit());
+        text.split(separator).all(is_group) && matches!(text.split(separator).count() * digits / 2, 6 | 8 | 20)
+    })
+}
+
+fn is_rgb_color(text: &str) -> bool {
+    let Some(parts) = text.strip_prefix("rgb(").and_then(|rest| rest.strip_suffix(')')) else { return false };
+    let is_byte = |part: &str| decimal(part).is_some_and(|number| number.to_string() == part);
+    parts.split(',').count() == 3 && parts.split(',').map(str::trim).all(is_byte)
+}
+
+/// The sum of the digits of an ISBN, each times its weight. X is ten.
+fn checksum(digits: &str, weights: impl Iterator<Item = u32>) -> u32 {
+    digits.chars().zip(weights).map(|(digit, weight)| digit.to_digit(10).unwrap_or(10) * weight).sum()
+}
+
+fn is_isbn10(text: &str) -> bool {
+    let digits = text.replace([' ', '-'], "");
+    is_match!(&digits, "^[0-9]{9}[0-9X]$") && checksum(&digits, 1..).is_multiple_of(11)
+}
+
+fn is_isbn13(text: &str) -> bool {
+    let digits = text.replace([' ', '-'], "");
+    is_match!(&digits, "^[0-9]{13}$") && checksum(&digits, [1, 3].into_iter().cycle()).is_multiple_of(10)
+}
+
+/// The number of a known issuer, with Luhn's check digit.
+fn is_credit_card(text: &str) -> bool {
+    const ISSUED: &str =
+        "^(4.{12}(...)?|5[1-5].{14}|6(011|5..).{12}|3[47].{13}|3(0[0-5]|[68].).{11}|(2131|1800|35...).{11})$";
+    let digits: String = text.chars().filter(char::is_ascii_digit).collect();
+    let weighted = digits.bytes().rev().zip([1, 2].into_iter().cycle()).map(|(digit, by)| u32::from(digit - b'0') * by);
+    is_match!(&digits, ISSUED) && weighted.map(|n: u32| n / 10 + n % 10).sum::<u32>().is_multiple_of(10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_format_takes_one_text_and_refuses_another() {
+        for (format, good, bad) in [
+            ("bsonobjectid", "507f1f77bcf86cd799439011", "507f"),
+            ("byte", "ZWxpemFiZXRocG9zZXk=", "ZWxpemFiZXRocG9zZXk"),
+            ("cidr", "010.0.0.0/8", "10.0.0.0/33"),
+            ("creditcard", "4111-1111-1111-1111", "4111-1111-1111-1112"),
+            ("date", "2014-12-15", "2014-02-30"),
+            ("date-time", "2014-12-15T19:30:20.000Z", "2014-12-15 19:30Z"),
+            ("duration", "3 days", "3 years"),
+            ("email", "somebody@somewhere.com", "somebody"),
+            ("hexcolor", "#FFFFFF", "#FFFF"),
+            ("hostname", "some-where.com", "somewhere.com!"),
+            ("hostname", "localhost", "-a"),
+            ("ipv4", "192.168.000.001", "::1"),
+            ("ipv6", "::1", "127.0.0.1"),
+            ("isbn10", "0321751043", "0321751044"),
+            ("isbn13", "978-0321751041", "978-0321751042"),
+            ("k8s-long-name", "a.b", "a..b"),
+            ("k8s-short-name", "a-b", "a.b"),
+            ("mac", "0102.0304.0506", "01:02-03:04:05:06"),
+            ("rgbcolor", "rgb(255, 0,255)", "rgb(300,0,0)"),
+            ("ssn", "111-11-1111", "111111111"),
+            ("uri", "/healthz", "somewhere.com"),
+            ("uri", "http://somewhere.com", "http://some where.com"),
+            ("uuid3", "bcd02e22-68f0-3046-a512-327cca9def8f", "025b0d74-00a2-4048-bf57-227c5111bb34"),
+            ("uuid4", "025b0d74-00a2-4048-bf57-227c5111bb34", "025b0d74-00a2-4048-0f57-227c5111bb34"),
+            ("uuid5", "886313e1-3b8a-5372-9b90-0c9aee199e5d", "not-a-uuid"),
+        ] {
+            assert_eq!((fits(format, good), fits(format, bad)), (true, false), "{format}");
+        }
     }
 }

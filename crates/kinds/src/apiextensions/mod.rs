@@ -2,8 +2,10 @@
 //!
 //! [`props`] is a schema as it is written; [`schema`] checks each of its nodes, [`structural`] the whole, [`default_values`] that
 //! its defaults are [values](values) of it, in their [`formats`] and [`pattern`]s too, [`rules`] that its rules in CEL fit it and cost
-//! little. [`cel`] is how such rules see schemas and values.
+//! little. [`cel`] is how such rules see schemas and values. [`status`] is what the API server says of a definition.
 
+mod approval;
+mod ca_bundle;
 mod cel;
 mod custom_resource_definition;
 mod default_values;
@@ -13,6 +15,7 @@ mod pattern;
 mod props;
 mod rules;
 mod schema;
+mod status;
 mod structural;
 mod validate;
 pub(crate) mod values;
@@ -21,6 +24,7 @@ pub(crate) use cel::{Compiled, Declared, bind};
 pub use custom_resource_definition::CLEANUP;
 pub(crate) use defaults::DEFAULTS;
 pub(crate) use props::{Additional, Child, Props, Rule};
+pub use status::settle;
 pub use validate::is_established;
 
 use crate::definition::Definition;

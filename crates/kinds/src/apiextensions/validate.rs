@@ -10,10 +10,9 @@ use trireme_machinery::conditions;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
 use trireme_machinery::names;
-use trireme_machinery::path::Path;
 
 use super::props::Props;
-use super::{default_values, rules, schema, structural};
+use super::{approval, ca_bundle, default_values, rules, schema, structural};
 use crate::admissionregistration::validate::{webhook_service, webhook_url};
 use crate::check::{Node, immutable, in_order};
 
@@ -21,8 +20,6 @@ const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string
 const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
 /// The conditions under which the names of a definition are settled.
 const ESTABLISHED: &str = "Established";
-/// Says who allowed a definition in one of Kubernetes' own groups.
-const APPROVED: &str = "api-approved.kubernetes.io";
 const MAX_SELECTABLE: usize = 8;
 /// How upstream's versions of conversion reviews are called.
 const REVIEWS: [&str; 2] = ["v1", "v1beta1"];
@@ -32,7 +29,7 @@ pub(super) fn create(definition: &Value, errors: &mut ErrorList) {
     named(definition, errors);
     spec(&Node::of(definition, "spec"), errors);
     status(definition, errors);
-    approved(definition, None, errors);
+    errors.extend(approval::validate(definition, None));
 }
 
 /// Of a changed one.
@@ -42,11 +39,17 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
     if is_established(old) {
         immutable(&now, &before, "scope", errors);
         immutable(&now.get("names"), &before.get("names"), "kind", errors);
+        errors.extend(ca_bundle::validate(new).filter(|_| ca_bundle::validate(old).is_none()));
     }
     immutable(&now, &before, "group", errors);
     immutable(&now.get("names"), &before.get("names"), "plural", errors);
     status(new, errors);
-    approved(new, Some(old), errors);
+    errors.extend(approval::validate(new, Some(old)));
+}
+
+/// Of one whose status is written. Its `storedVersions` are the writer's business, as they are upstream.
+pub(super) fn update_status(definition: &Value, _: &Value, errors: &mut ErrorList) {
+    names(&Node::of(definition, "status").get("acceptedNames"), errors);
 }
 
 /// Whether the names of a definition are settled.
@@ -215,6 +218,9 @@ fn validation(part: &Part<'_>, errors: &mut ErrorList) {
         Ok(props) => props,
         Err(error) => return errors.push(field::internal(at, error)),
     };
+    if part.version.get("subresources").has("status") {
+        root_with_status(&given, errors);
+    }
     if props.nullable {
         errors.push(field::forbidden(&at.child("nullable"), "nullable cannot be true at the root"));
     }
@@ -233,6 +239,24 @@ fn validation(part: &Part<'_>, errors: &mut ErrorList) {
     }
     if let Some(why) = unsupported.filter(|_| errors.len() == before) {
         errors.push(field::invalid(at, "", why));
+    }
+}
+
+/// A status that is written on its own is judged by its own schema, so the root may say nothing that would bear on it.
+fn root_with_status(root: &Node<'_>, errors: &mut ErrorList) {
+    const ALLOWED: &str = "Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum MaxLength \
+                           MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties \
+                           ExternalDocs Example XPreserveUnknownFields XValidations";
+    const WHERE: &str = "at the root of the schema if the status subresource is enabled";
+    let is_allowed = |key: &String| {
+        let in_go = key.replace("-kubernetes", "").replace('-', "");
+        ALLOWED.split(' ').any(|allowed| allowed.eq_ignore_ascii_case(&in_go))
+    };
+    if !matches!(root.str("type"), "" | "object") {
+        root.invalid("type", format!("only \"object\" is allowed as the type {WHERE}"), errors);
+    } else if root.value.as_object().is_some_and(|said| said.keys().any(|key| !is_allowed(key) && !root.is_empty(key)))
+    {
+        errors.push(field::invalid(&root.path, root.value, format!("only [{ALLOWED}] fields are allowed {WHERE}")));
     }
 }
 
@@ -382,7 +406,7 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// What is wrong with a definition's status.
-pub(super) fn status(definition: &Value, errors: &mut ErrorList) {
+fn status(definition: &Value, errors: &mut ErrorList) {
     let status = Node::of(definition, "status");
     names(&status.get("acceptedNames"), errors);
     let (stored, at) = (status.list("storedVersions"), status.path.child("storedVersions"));
@@ -402,33 +426,5 @@ pub(super) fn status(definition: &Value, errors: &mut ErrorList) {
              storage migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"
         );
         errors.push(field::invalid(&version.path, name, why));
-    }
-}
-
-/// Kubernetes' own groups take only what its reviewers have seen.
-fn approved(new: &Value, old: Option<&Value>, errors: &mut ErrorList) {
-    let group = Node::of(new, "spec").str("group");
-    let is_protected = ["k8s.io", "kubernetes.io"]
-        .iter()
-        .any(|own| group.strip_suffix(own).is_some_and(|rest| rest.is_empty() || rest.ends_with('.')));
-    let said = |definition: &Value| {
-        let metadata = Node::of(definition, "metadata");
-        metadata.get("annotations").str(APPROVED).to_owned()
-    };
-    let text = said(new);
-    if !is_protected || old.is_some_and(|old| said(old) == text) {
-        return;
-    }
-    let at = Path::new("metadata").child("annotations").key(APPROVED);
-    if text.is_empty() {
-        let why = "protected groups must have approval annotation \"api-approved.kubernetes.io\", see \
-                   https://github.com/kubernetes/enhancements/pull/1111";
-        errors.push(field::required(&at, why));
-    } else if !text.starts_with("unapproved") && !text.contains("://") {
-        let why = format!(
-            "protected groups must have approval annotation \"{APPROVED}\" with either a URL or a reason starting with \
-             \"unapproved\", see https://github.com/kubernetes/enhancements/pull/1111"
-        );
-        errors.push(field::invalid(&at, &text, why));
     }
 }

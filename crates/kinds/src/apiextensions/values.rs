@@ -45,10 +45,9 @@ impl Validator<'_> {
             return;
         }
         self.check_type(props, value, name, errors);
-        if value.is_null() {
-            return;
+        if !value.is_null() {
+            self.check_alternatives(props, value, name, errors);
         }
-        self.check_alternatives(props, value, name, errors);
         match value {
             Value::String(text) => self.check_text(props, text, name, errors),
             Value::Number(number) => self.check_number(props, number.as_f64().unwrap_or_default(), value, name, errors),
@@ -81,11 +80,9 @@ impl Validator<'_> {
         let value = Value::from(text);
         if let Some(most) = props.max_length.filter(|most| length > *most) {
             errors.push(field::too_long(&self.place(name), usize::try_from(most).unwrap_or(0)));
-        }
-        if let Some(least) = props.min_length.filter(|least| length < *least) {
+        } else if let Some(least) = props.min_length.filter(|least| length < *least) {
             errors.push(self.invalid(name, &value, &format!("should be at least {least} chars long")));
-        }
-        if !props.pattern.matches(text) {
+        } else if !props.pattern.matches(text) {
             errors.push(self.invalid(name, &value, &format!("should match '{}'", props.pattern.as_str())));
         }
         if !formats::fits(&props.format, text) {
@@ -94,8 +91,11 @@ impl Validator<'_> {
     }
 
     fn check_number(&self, props: &Props, number: f64, value: &Value, name: &str, errors: &mut ErrorList) {
-        if props.ty == "integer" && number.fract() != 0.0 {
-            errors.push(self.composite(format!("Checked value must be of type integer (default format) in {name}")));
+        let Props { ty, format, .. } = props;
+        if !formats::holds(ty, format, number) {
+            let format =
+                if formats::is_known(ty, format) { format!("with format {format}") } else { "(default format)".into() };
+            errors.push(self.composite(format!("Checked value must be of type {ty} {format} in {name}")));
         }
         let mut refuse = |why: &str, limit: f64| {
             errors.push(self.invalid(name, value, &format!("should be {why} {}", go::float(limit))));

@@ -6,6 +6,7 @@ use crate::check::Node;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
+use crate::strategy::Strategy;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -20,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .cluster()
         .category("api-extensions")
         .stored_at("apiregistration.k8s.io/apiservices")
-        .status()
+        .status(Strategy::checked(validate_status).resets(&["metadata"]))
         .conditional_update()
         .hooks(ApiService)
 }
@@ -94,5 +95,11 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     service_port(&service, errors);
     if spec.flag("insecureSkipTLSVerify") && !spec.is_empty("caBundle") {
         spec.invalid("insecureSkipTLSVerify", "may not be true if caBundle is present", errors);
+    }
+}
+
+fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    for condition in Node::of(new, "status").list("conditions") {
+        condition.always_one_of("status", &["True", "False", "Unknown"], errors);
     }
 }

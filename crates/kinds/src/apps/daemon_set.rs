@@ -5,6 +5,7 @@ use crate::check::{Node, immutable, in_order};
 use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide};
 use crate::workload;
 use serde_json::Value;
@@ -18,7 +19,7 @@ pub(crate) fn definition() -> Definition {
         .short(&["ds"])
         .category("all")
         .generation()
-        .status()
+        .status(Strategy::checked(validate_status))
         .hooks(DaemonSet)
 }
 
@@ -65,26 +66,6 @@ impl Hooks for DaemonSet {
         let mut errors = self.validate(new, ctx);
         let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
         immutable(&new, &old, "selector", &mut errors);
-        errors
-    }
-
-    fn validate_update_status(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
-        let mut errors = ErrorList::new();
-        let status = Node::of(new, "status");
-        for key in [
-            "currentNumberScheduled",
-            "numberMisscheduled",
-            "desiredNumberScheduled",
-            "numberReady",
-            "observedGeneration",
-            "updatedNumberScheduled",
-            "numberAvailable",
-            "numberUnavailable",
-            "collisionCount",
-        ] {
-            status.nonnegative(key, &mut errors);
-        }
-        workload::collisions(new, old, &mut errors);
         errors
     }
 }
@@ -164,4 +145,22 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
             errors.push(field::not_supported(&strategy.path, ty, ["RollingUpdate", "OnDelete"]).showing(shown));
         }
     }
+}
+
+fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
+    let status = Node::of(new, "status");
+    for key in [
+        "currentNumberScheduled",
+        "numberMisscheduled",
+        "desiredNumberScheduled",
+        "numberReady",
+        "observedGeneration",
+        "updatedNumberScheduled",
+        "numberAvailable",
+        "numberUnavailable",
+        "collisionCount",
+    ] {
+        status.nonnegative(key, errors);
+    }
+    workload::collisions(new, old, errors);
 }

@@ -5,6 +5,7 @@ use crate::check::{Node, immutable, in_order};
 use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide, words};
 use crate::workload;
 use serde_json::Value;
@@ -18,7 +19,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .generation()
         .scale()
-        .status()
+        .status(Strategy::checked(validate_status).resets(&["metadata", "labels"]))
         .hooks(Deployment)
 }
 
@@ -33,17 +34,6 @@ impl Hooks for Deployment {
     fn bumps_generation(&self, new: &Value, old: &Value) -> bool {
         // Annotations are copied to the ReplicaSets.
         new["spec"] != old["spec"] || new["metadata"]["annotations"] != old["metadata"]["annotations"]
-    }
-
-    fn prepare_update_status(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        match old["metadata"].get("labels") {
-            Some(labels) => new["metadata"]["labels"] = labels.clone(),
-            None => {
-                if let Some(metadata) = new["metadata"].as_object_mut() {
-                    metadata.remove("labels");
-                }
-            }
-        }
     }
 
     fn warnings(&self, deployment: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
@@ -61,13 +51,6 @@ impl Hooks for Deployment {
         let mut errors = self.validate(new, ctx);
         let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
         immutable(&new, &old, "selector", &mut errors);
-        errors
-    }
-
-    fn validate_update_status(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
-        let counts = ["updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas"];
-        let mut errors = workload::status_counts(new, &counts, "readyReplicas");
-        workload::collisions(new, old, &mut errors);
         errors
     }
 }
@@ -133,4 +116,10 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
             errors.push(field::not_supported(&strategy.path, ty, ["Recreate", "RollingUpdate"]).showing(shown));
         }
     }
+}
+
+fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
+    let counts = ["updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas"];
+    workload::status_counts(new, &counts, "readyReplicas", errors);
+    workload::collisions(new, old, errors);
 }

@@ -5,6 +5,7 @@ use crate::check::{Node, immutable};
 use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide};
 use crate::workload;
 use serde_json::Value;
@@ -17,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .generation()
         .scale()
-        .status()
+        .status(Strategy::checked(validate_status))
         .hooks(ReplicaSet)
 }
 
@@ -50,10 +51,6 @@ impl Hooks for ReplicaSet {
         immutable(&new, &old, "selector", &mut errors);
         errors
     }
-
-    fn validate_update_status(&self, new: &Value, _: &Value, _: &Context<'_>) -> ErrorList {
-        workload::status_counts(new, &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"], "readyReplicas")
-    }
 }
 
 /// What `kubectl get` shows.
@@ -80,4 +77,13 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     workload::template_labels(&spec, false, Some("invalid label selector"), errors);
     workload::template(&spec, errors);
     workload::always_running(&spec, &spec.get("template"), "ReplicaSet", errors);
+}
+
+fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    workload::status_counts(
+        new,
+        &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"],
+        "readyReplicas",
+        errors,
+    );
 }

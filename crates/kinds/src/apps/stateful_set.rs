@@ -2,9 +2,11 @@
 
 use crate::cells;
 use crate::check::{NOT_NEGATIVE, Node, immutable, in_order};
+use crate::core::storage_warnings;
 use crate::core::{pod_spec, pod_warnings};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, images, words};
 use crate::workload;
 use serde_json::{Value, json};
@@ -19,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .generation()
         .scale()
-        .status()
+        .status(Strategy::checked(validate_status))
         .hooks(StatefulSet)
 }
 
@@ -33,6 +35,11 @@ impl Hooks for StatefulSet {
 
     fn warnings(&self, set: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
         let mut warnings = pod_warnings::of_workload(set, old, &["spec", "template"]);
+        for claim in Node::of(set, "spec").list("volumeClaimTemplates") {
+            // These are the paths that upstream tells.
+            let path = if old.is_some() { claim.path.child("Spec") } else { claim.path };
+            warnings.extend(storage_warnings::of_claim_spec(&Node { value: &claim.value["spec"], path }));
+        }
         if cells::int(set, "spec.revisionHistoryLimit") < 0 {
             let why = "a negative value retains all historical revisions; a value >= 0 is recommended";
             warnings.push(format!("spec.revisionHistoryLimit: {why}"));
@@ -53,13 +60,6 @@ impl Hooks for StatefulSet {
         immutable(&new, &old, "volumeClaimTemplates", &mut errors);
         immutable(&new, &old, "serviceName", &mut errors);
         immutable(&new, &old, "podManagementPolicy", &mut errors);
-        errors
-    }
-
-    fn validate_update_status(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
-        let counts = ["readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"];
-        let mut errors = workload::status_counts(new, &counts, "status.readyReplicas");
-        workload::collisions(new, old, &mut errors);
         errors
     }
 }
@@ -162,4 +162,10 @@ fn internal(rolling: &Node<'_>) -> String {
         ("Partition", rolling.int("partition").to_string()),
         ("MaxUnavailable", go::json(rolling.get("maxUnavailable").value)),
     ])
+}
+
+fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
+    let counts = ["readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"];
+    workload::status_counts(new, &counts, "status.readyReplicas", errors);
+    workload::collisions(new, old, errors);
 }

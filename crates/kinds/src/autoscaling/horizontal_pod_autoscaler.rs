@@ -9,6 +9,7 @@ use trireme_machinery::names;
 use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
 /// What it is.
@@ -17,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .short(&["hpa"])
         .category("all")
         .generation()
-        .status()
+        .status(Strategy::checked(validate_status))
         .hooks(HorizontalPodAutoscaler)
 }
 
@@ -43,14 +44,6 @@ impl Hooks for HorizontalPodAutoscaler {
         };
         let kept = target(new) == target(old);
         validate(new, if kept { Target::Kept } else { Target::New }, &mut errors);
-        errors
-    }
-
-    fn validate_update_status(&self, new: &Value, _: &Value, _: &Context<'_>) -> ErrorList {
-        let mut errors = ErrorList::new();
-        let status = Node::of(new, "status");
-        status.nonnegative("currentReplicas", &mut errors);
-        status.nonnegative("desiredReplicas", &mut errors);
         errors
     }
 }
@@ -312,4 +305,11 @@ fn scaling_rules(rules: &Node<'_>, errors: &mut ErrorList) {
     if rules.get("tolerance").quantity().is_some_and(|q| q.is_negative()) {
         rules.invalid("tolerance", NOT_NEGATIVE, errors);
     }
+}
+
+/// The counts have the same names in both versions.
+pub(super) fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    let status = Node::of(new, "status");
+    status.nonnegative("currentReplicas", errors);
+    status.nonnegative("desiredReplicas", errors);
 }

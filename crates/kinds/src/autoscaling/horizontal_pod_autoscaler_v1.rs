@@ -5,9 +5,10 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
 use super::convert;
-use super::horizontal_pod_autoscaler::HorizontalPodAutoscaler;
+use super::horizontal_pod_autoscaler::{HorizontalPodAutoscaler, validate_status};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::TableColumn;
 
 /// What it is.
@@ -17,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .stored_as("autoscaling/v2")
         .generation()
-        .status()
+        .status(Strategy::checked(validate_status))
         .hooks(HorizontalPodAutoscalerV1)
 }
 
@@ -41,15 +42,16 @@ impl Hooks for HorizontalPodAutoscalerV1 {
         HorizontalPodAutoscaler.validate_update(&self.upgrade(new.clone()), &self.upgrade(old.clone()), ctx)
     }
 
-    fn validate_update_status(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
-        HorizontalPodAutoscaler.validate_update_status(&self.upgrade(new.clone()), &self.upgrade(old.clone()), ctx)
-    }
-
     fn upgrade(&self, obj: Value) -> Value {
         convert::upgrade(obj)
     }
 
     fn downgrade(&self, obj: Value) -> Value {
         convert::downgrade(obj)
+    }
+
+    fn bumps_generation(&self, new: &Value, old: &Value) -> bool {
+        // A part of the spec stands in annotations here.
+        HorizontalPodAutoscaler.bumps_generation(&self.upgrade(new.clone()), &self.upgrade(old.clone()))
     }
 }

@@ -12,6 +12,7 @@ use crate::cells;
 use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide};
 
 /// What it is.
@@ -20,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .short(&["cj"])
         .category("all")
         .generation()
-        .status()
+        .status(Strategy::unchecked())
         .hooks(CronJob)
 }
 

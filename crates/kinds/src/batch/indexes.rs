@@ -5,38 +5,52 @@ pub(super) fn count(text: &str, completions: i64) -> Result<i64, String> {
     if text.is_empty() {
         return Ok(0);
     }
-    let number = |part: &str| part.parse::<i64>().ok().filter(|n| *n >= 0 && !part.starts_with('+'));
-    let mut last: Option<i64> = None;
-    let mut total = 0;
-    for interval in text.split(',') {
-        let parts: Vec<&str> = interval.split('-').collect();
-        let bounds: Vec<i64> = parts
-            .iter()
-            .map(|part| number(part).ok_or_else(|| format!("cannot convert string to integer for index: {part:?}")))
-            .collect::<Result<_, _>>()?;
-        if parts.len() > 2 {
-            return Err(format!(
-                "the fragment {interval:?} violates the requirement that an index interval can have at most two parts separated by '-'"
-            ));
-        }
-        if let Some(out) = parts.iter().zip(&bounds).find(|(_, n)| **n >= completions).map(|(part, _)| part) {
-            return Err(format!("too large index: {out:?}"));
-        }
-        let (from, to) = match bounds.as_slice() {
-            [one] => (*one, *one),
-            [from, to] => (*from, *to),
-            _ => continue,
-        };
-        if last.is_some_and(|last| last >= from) {
-            return Err(format!("non-increasing order, previous: {}, current: {from}", last.unwrap_or_default()));
-        }
-        if parts.len() == 2 && from >= to {
-            return Err(format!("non-increasing order, previous: {from}, current: {to}"));
-        }
-        total += to - from + 1;
-        last = Some(to);
+    let (mut last, mut total) = (-1, 0);
+    for fragment in text.split(',') {
+        let (from, to) = interval(fragment, completions)?;
+        increasing(last, from)?;
+        (last, total) = (to, total + to - from + 1);
     }
     Ok(total)
+}
+
+/// The first index that both have. Intervals that can't be read are passed over.
+pub(super) fn first_common(one: &str, other: &str, completions: i64) -> Option<i64> {
+    let [mut one, mut other] =
+        [one, other].map(|text| text.split(',').filter_map(|fragment| interval(fragment, completions).ok()).peekable());
+    loop {
+        let ((from, to), (other_from, other_to)) = (*one.peek()?, *other.peek()?);
+        if to < other_from {
+            one.next();
+        } else if other_to < from {
+            other.next();
+        } else {
+            return Some(from.max(other_from));
+        }
+    }
+}
+
+/// The first and the last index of `3-5`, or of `7`.
+fn interval(fragment: &str, completions: i64) -> Result<(i64, i64), String> {
+    let index = |part: &str| match part.parse::<i64>() {
+        Ok(index) if index < completions => Ok(index),
+        Ok(_) => Err(format!("too large index: {part:?}")),
+        Err(_) => Err(format!("cannot convert string to integer for index: {part:?}")),
+    };
+    match fragment.split('-').collect::<Vec<_>>()[..] {
+        [only] => index(only).map(|only| (only, only)),
+        [from, to] => increasing(index(from)?, index(to)?),
+        _ => Err(format!(
+            "the fragment {fragment:?} violates the requirement that an index interval can have at most two parts separated by '-'"
+        )),
+    }
+}
+
+fn increasing(previous: i64, current: i64) -> Result<(i64, i64), String> {
+    if previous >= current {
+        return Err(format!("non-increasing order, previous: {previous}, current: {current}"));
+    }
+    Ok((previous, current))
 }
 
 #[cfg(test)]

@@ -17,11 +17,21 @@ use crate::cells;
 use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide, words};
+
+const PODS_STAY: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
+                         remove them or set propagationPolicy=Orphan to suppress this warning";
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
-    Definition::new("batch", "v1", "Job", "jobs").category("all").generation().status().orphans().hooks(Job)
+    Definition::new("batch", "v1", "Job", "jobs")
+        .category("all")
+        .generation()
+        .status(Strategy::checked(super::status::validate))
+        .orphans()
+        .propagation_warning(PODS_STAY)
+        .hooks(Job)
 }
 
 #[derive(Debug)]
@@ -74,9 +84,8 @@ impl Hooks for Job {
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
-        spec_and_selector(&new, &mut errors);
-        update::validate(&new, &old, &mut errors);
+        spec_and_selector(&Node::of(new, "spec"), &mut errors);
+        update::validate(new, old, &mut errors);
         errors
     }
 }

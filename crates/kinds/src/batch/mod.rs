@@ -5,6 +5,7 @@ mod defaults;
 mod indexes;
 mod job;
 mod schedule;
+mod status;
 mod update;
 mod validate;
 

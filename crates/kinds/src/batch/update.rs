@@ -2,17 +2,25 @@
 
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
+use trireme_machinery::{conditions, tree};
 
+use crate::cells;
 use crate::check::{Node, immutable, immutable_whole};
+use crate::strategy::reset;
 
-/// The template may change while the Job is suspended and has not started, and then only where its Pods run.
-pub(super) fn validate(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
+/// By upstream's `ValidateJobSpecUpdate`.
+pub(super) fn validate(job: &Value, before: &Value, errors: &mut ErrorList) {
+    let (new, old) = (&Node::of(job, "spec"), &Node::of(before, "spec"));
     completions(new, old, errors);
     for key in ["selector", "completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"]
     {
         immutable(new, old, key, errors);
     }
-    template(new, old, errors);
+    if is_at_rest(before) {
+        queued_template(&new.get("template"), &old.value["template"], errors);
+    } else {
+        immutable_whole(new, old, "template", "core.v1.PodTemplateSpec", errors);
+    }
 }
 
 /// An elastic indexed Job changes completions and parallelism alike.
@@ -33,29 +41,27 @@ fn completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn template(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
-    let (mut is, was) = (new.get("template").value.clone(), old.get("template").value);
-    if old.flag("suspend") {
-        // What a queue of jobs decides.
-        for key in ["nodeSelector", "tolerations", "schedulingGates"] {
-            copy(&mut is["spec"], &was["spec"], key);
-        }
-        if let Some(affinity) = is["spec"].get_mut("affinity") {
-            copy(affinity, &was["spec"]["affinity"], "nodeAffinity");
-        }
-        for key in ["labels", "annotations"] {
-            copy(&mut is["metadata"], &was["metadata"], key);
-        }
-    }
-    if is != *was {
-        immutable_whole(new, old, "template", "core.v1.PodTemplateSpec", errors);
-    }
+/// Whether a Job is suspended and no Pod of it runs.
+fn is_at_rest(job: &Value) -> bool {
+    let has_stopped = job["status"]["startTime"].is_null() || conditions::holds(job, "Suspended");
+    job["spec"]["suspend"] == true && has_stopped && cells::int(job, "status.active") == 0
 }
 
-fn copy(new: &mut Value, old: &Value, key: &str) {
-    let Some(map) = new.as_object_mut() else { return };
-    match old.get(key) {
-        Some(value) => map.insert(key.to_owned(), value.clone()),
-        None => map.remove(key),
-    };
+/// A queue of Jobs decides where their Pods run, with which resources and which metadata; nothing else may change.
+fn queued_template(new: &Node<'_>, old: &Value, errors: &mut ErrorList) {
+    let mut allowed = old.clone();
+    for key in ["nodeSelector", "tolerations", "schedulingGates"] {
+        reset(&mut allowed, new.value, &["spec", key]);
+    }
+    let is_same = |key: &str| new.value["spec"]["affinity"][key] == old["spec"]["affinity"][key];
+    if is_same("podAffinity") && is_same("podAntiAffinity") {
+        reset(&mut allowed, new.value, &["spec", "affinity"]);
+    }
+    for list in [["spec", "containers"], ["spec", "initContainers"]] {
+        let containers = tree::get_mut(&mut allowed, &list).and_then(Value::as_array_mut).into_iter().flatten();
+        for (container, asked) in containers.zip(tree::list(new.value, &list)) {
+            reset(container, asked, &["resources"]);
+        }
+    }
+    immutable_whole(new, &Node::root(&allowed), "spec", "core.v1.PodSpec", errors);
 }

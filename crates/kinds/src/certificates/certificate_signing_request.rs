@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 
 use crate::check::Node;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use std::cmp::Ordering;
 use trireme_machinery::field::{self, ErrorList};
+use x509_parser::prelude::{FromDer as _, X509CertificationRequest, X509Error};
+use x509_parser::public_key::PublicKey;
 
-use crate::definition::Definition;
+use super::signing_status::{self, pem_blocks};
+use crate::definition::{Definition, UPDATE_VERBS};
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, field, words};
@@ -20,8 +20,9 @@ pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "CertificateSigningRequest", "certificatesigningrequests")
         .cluster()
         .short(&["csr"])
-        .serves("approval", "CertificateSigningRequest", &["get", "patch", "update"])
-        .status()
+        .updated_through("approval", &UPDATE_VERBS, signing_status::approval())
+        .status(signing_status::status())
+        .keeps_spec()
         .names(NameRule::PathSegment)
         .hooks(CertificateSigningRequest)
 }
@@ -55,25 +56,15 @@ impl Hooks for CertificateSigningRequest {
         set("extra", json!(requester.extra), requester.extra.is_empty());
     }
 
-    fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        // What was asked for cannot be changed.
-        new["spec"] = old["spec"].clone();
-    }
-
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
         errors
     }
 
-    fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
-        let mut errors = self.validate(new, ctx);
-        keeps_verdict(new, old, &mut errors);
-        errors
-    }
-
-    fn validate_update_status(&self, new: &Value, _: &Value, ctx: &Context<'_>) -> ErrorList {
-        self.validate(new, ctx)
+    fn validate_update(&self, _: &Value, _: &Value, _: &Context<'_>) -> ErrorList {
+        // Both spec and status are the old ones.
+        ErrorList::new()
     }
 }
 
@@ -147,12 +138,14 @@ const USAGES: &[&str] = &[
     "timestamping",
 ];
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
+/// The shortest RSA key whose signature we can check.
+const MIN_RSA_BYTES: usize = 2048 / 8;
 const MIN_SECONDS: i64 = 600;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let spec = Node::of(obj, "spec");
-    if !is_request(spec.str("request")) {
-        spec.invalid("request", "PEM block type must be CERTIFICATE REQUEST", errors);
+    if let Err(why) = verify(&spec.get("request")) {
+        spec.invalid("request", why, errors);
     }
     spec.required("usages", errors);
     for usage in spec.list("usages").iter().filter(|u| !USAGES.contains(&u.text())) {
@@ -174,58 +167,21 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         let why = "may not specify a duration less than 600 seconds (10 minutes)";
         spec.invalid("expirationSeconds", why, errors);
     }
-    conditions(&Node::of(obj, "status"), errors);
 }
 
-/// Whether a request, in base64, is PEM of the right kind.
-fn is_request(text: &str) -> bool {
-    STANDARD.decode(text).is_ok_and(|bytes| {
-        let text = String::from_utf8_lossy(&bytes);
-        let body = text.split_once("-----BEGIN ").map_or("", |(_, body)| body);
-        body.starts_with("CERTIFICATE REQUEST-----") && body.contains("-----END CERTIFICATE REQUEST-----")
-    })
-}
-
-fn conditions(status: &Node<'_>, errors: &mut ErrorList) {
-    let mut seen: HashSet<&str> = HashSet::new();
-    for condition in status.list("conditions") {
-        condition.required("type", errors);
-        let ty = condition.str("type");
-        let allowed: &[&str] = match ty {
-            "Approved" | "Denied" | "Failed" => &["True"],
-            _ => &["False", "True", "Unknown"],
-        };
-        condition.required_one_of("status", allowed, errors);
-        let opposite = match ty {
-            "Approved" => "Denied",
-            "Denied" => "Approved",
-            _ => "",
-        };
-        if !opposite.is_empty() && seen.contains(&opposite) {
-            let why = "Approved and Denied conditions are mutually exclusive";
-            errors.push(field::invalid(&status.path.child("conditions"), ty, why));
-        }
-        if seen.contains(&ty) {
-            errors.push(field::duplicate(&condition.path.child("type"), ty));
-        }
-        seen.insert(ty);
-    }
-}
-
-/// An update of the request itself neither gives nor takes a verdict, nor a certificate.
-fn keeps_verdict(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (is, was) = (Node::of(new, "status"), Node::of(old, "status"));
-    let at = is.path.child("conditions");
-    for ty in ["Approved", "Denied"] {
-        let count = |status: &Node<'_>| status.list("conditions").iter().filter(|c| c.str("type") == ty).count();
-        let why = match count(&is).cmp(&count(&was)) {
-            Ordering::Less => format!("updates may not remove a condition of type {ty:?}"),
-            Ordering::Greater => format!("updates may not add a condition of type {ty:?}"),
-            Ordering::Equal => continue,
-        };
-        errors.push(field::forbidden(&at, why));
-    }
-    if is.get("certificate").value != was.get("certificate").value {
-        is.forbidden("certificate", "updates may not set certificate content", errors);
+/// A request is PKCS#10 in PEM, signed with the key that it names.
+fn verify(request: &Node<'_>) -> Result<(), &'static str> {
+    let block = pem_blocks(request).into_iter().next().filter(|block| block.label == "CERTIFICATE REQUEST");
+    let block = block.ok_or("PEM block type must be CERTIFICATE REQUEST")?;
+    let Ok(([], request)) = X509CertificationRequest::from_der(&block.contents) else {
+        return Err("x509: malformed certificate request");
+    };
+    match (request.verify_signature(), request.certification_request_info.subject_pki.parsed()) {
+        // Our cryptography knows neither P-521 nor short RSA keys, which Go takes: the signer will find out.
+        (Ok(()) | Err(X509Error::SignatureUnsupportedAlgorithm), _) => Ok(()),
+        (_, Ok(PublicKey::RSA(key))) if key.modulus.len() < MIN_RSA_BYTES => Ok(()),
+        (_, Ok(PublicKey::RSA(_))) => Err("crypto/rsa: verification error"),
+        (_, Ok(PublicKey::EC(_))) => Err("x509: ECDSA verification failure"),
+        _ => Err("x509: Ed25519 verification failure"),
     }
 }

@@ -5,6 +5,7 @@ mod cluster_trust_bundle;
 mod pod_certificate_answered;
 mod pod_certificate_asked;
 mod pod_certificate_request;
+mod signing_status;
 
 use crate::definition::Definition;
 

@@ -8,12 +8,13 @@ use crate::cells;
 use crate::check::{Node, immutable};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{NAME, TableColumn, column, field, wide, words};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "PodCertificateRequest", "podcertificaterequests")
-        .status()
+        .status(Strategy::new(validate_status).resets(&["metadata"]))
         .conditional_update()
         .hooks(PodCertificateRequest)
 }
@@ -39,12 +40,6 @@ impl Hooks for PodCertificateRequest {
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         immutable(&Node::root(new), &Node::root(old), "spec", &mut errors);
-        errors
-    }
-
-    fn validate_update_status(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
-        let mut errors = ErrorList::new();
-        answered::validate(new, old, ctx.now, &mut errors);
         errors
     }
 }
@@ -79,6 +74,12 @@ static TABLE: &[TableColumn] = &[
 fn state(request: &Value) -> &str {
     let last = cells::list(request, "status.conditions").iter().rev().filter_map(|c| c["type"].as_str());
     last.into_iter().find(|ty| matches!(*ty, "Issued" | "Denied" | "Failed")).unwrap_or("Pending")
+}
+
+fn validate_status(new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
+    let mut errors = ErrorList::new();
+    answered::validate(new, old, ctx.now, &mut errors);
+    errors
 }
 
 #[cfg(test)]
@@ -160,7 +161,7 @@ mod tests {
         let refusal = |old: &Value, status: Value| {
             let mut new = old.clone();
             new["status"] = status;
-            text(&PodCertificateRequest.validate_update_status(&new, old, &context()))
+            text(&validate_status(&new, old, &context()))
         };
         let good = issued(&key, hour);
         assert_eq!(refusal(&asked, good.clone()), "");

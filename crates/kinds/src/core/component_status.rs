@@ -11,6 +11,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ComponentStatus", "componentstatuses")
         .cluster()
         .short(&["cs"])
+        .deprecated("v1 ComponentStatus is deprecated in v1.19+")
         .only(&["get", "list"])
         .not_stored()
         .table(TABLE)

@@ -14,6 +14,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Endpoints", "endpoints")
         .short(&["ep"])
+        .deprecated("v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice")
         .stored_at("services/endpoints")
         .create_on_update()
         .table(TABLE)

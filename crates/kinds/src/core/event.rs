@@ -13,6 +13,7 @@ use crate::table::{TableColumn, column, field, wide};
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Event", "events")
+        .not_collected()
         .free_finalizers()
         .names(NameRule::PathSegment)
         .short(&["ev"])

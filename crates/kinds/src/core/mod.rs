@@ -1,6 +1,7 @@
 //! The core group: one file a kind.
 
 mod binding;
+mod claim_update;
 mod component_status;
 mod config_map;
 mod data;
@@ -9,11 +10,14 @@ mod endpoints;
 pub(crate) mod event;
 pub(crate) mod event_validate;
 mod limit_range;
+pub(crate) mod load_balancer;
 mod namespace;
 mod node;
+mod node_status;
 mod persistent_volume;
 mod persistent_volume_claim;
 mod pod;
+mod pod_create;
 pub(crate) mod pod_spec;
 mod pod_table;
 mod pod_template;
@@ -28,6 +32,7 @@ mod service_account;
 mod service_update;
 mod service_validate;
 mod service_warnings;
+pub(crate) mod storage_warnings;
 
 pub(crate) use defaults::DEFAULTS;
 pub(crate) use service_validate::endpoint_ip;

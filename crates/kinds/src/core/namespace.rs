@@ -6,19 +6,23 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::metadata;
 use crate::rules::NameRule;
+use crate::strategy::{Strategy, reset};
 use crate::table::{AGE, NAME, TableColumn, column, words};
+use jiff::Timestamp;
 use serde_json::{Value, json};
-use trireme_machinery::field::ErrorList;
+use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
+use trireme_machinery::{meta, names};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Namespace", "namespaces")
+        .terminates()
         .cluster()
         .short(&["ns"])
         .only(&["create", "delete", "get", "list", "patch", "update", "watch"])
-        .serves("finalize", "Namespace", &["update"])
-        .status()
+        .updated_through("finalize", &["update"], Strategy::checked(validate_finalize).resets(&["status"]))
+        .status(Strategy::checked(validate_status))
         .names(NameRule::Label)
         .hooks(Namespace)
 }
@@ -36,6 +40,11 @@ impl Hooks for Namespace {
     }
 
     fn prepare_create(&self, namespace: &mut Value, _: &Context<'_>) {
+        // A generated name was not known when the defaults were set.
+        let name = meta::name(namespace).to_owned();
+        if !meta::generate_name(namespace).is_empty() && names::is_dns1123_label(&name).is_empty() {
+            meta::set_label(namespace, "kubernetes.io/metadata.name", &name);
+        }
         namespace["status"] = json!({"phase": "Active"});
         let mut finalizers = cells::list(namespace, "spec.finalizers").to_vec();
         if !finalizers.iter().any(|f| f == "kubernetes") {
@@ -45,14 +54,15 @@ impl Hooks for Namespace {
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        match cells::at(old, "spec.finalizers") {
-            Value::Null => {
-                if let Some(spec) = new["spec"].as_object_mut() {
-                    spec.remove("finalizers");
-                }
-            }
-            finalizers => new["spec"]["finalizers"] = finalizers.clone(),
-        }
+        reset(new, old, &["spec", "finalizers"]);
+    }
+
+    fn prepare_termination(&self, new: &mut Value, _: &Value, _: Timestamp) {
+        new["status"]["phase"] = json!("Terminating");
+    }
+
+    fn is_held(&self, namespace: &Value) -> bool {
+        !cells::list(namespace, "spec.finalizers").is_empty()
     }
 
     fn validate(&self, namespace: &Value, _: &Context<'_>) -> ErrorList {
@@ -60,17 +70,6 @@ impl Hooks for Namespace {
         let at = Path::new("spec").child("finalizers");
         for finalizer in Node::of(namespace, "spec").list("finalizers") {
             errors.extend(metadata::finalizer(finalizer.text(), &at));
-        }
-        errors
-    }
-
-    fn validate_subresource(&self, subresource: &str, new: &Value, _: &Value) -> ErrorList {
-        let mut errors = ErrorList::new();
-        if subresource == "finalize" {
-            let at = Path::new("spec").child("finalizers");
-            for (i, finalizer) in Node::of(new, "spec").list("finalizers").into_iter().enumerate() {
-                errors.extend(metadata::finalizer(finalizer.text(), &at.index(i)));
-            }
         }
         errors
     }
@@ -82,3 +81,19 @@ static TABLE: &[TableColumn] = &[
     column("Status", "string", words("The status of the namespace"), |o, _| cells::text(o, "status.phase")),
     AGE,
 ];
+
+fn validate_finalize(new: &Value, _: &Value, errors: &mut ErrorList) {
+    for finalizer in Node::of(new, "spec").list("finalizers") {
+        errors.extend(metadata::finalizer(finalizer.text(), &finalizer.path));
+    }
+}
+
+/// The phase says whether it is being deleted, and nothing else.
+fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    let (wanted, when) = if meta::is_deleting(new) { ("Terminating", "not empty") } else { ("Active", "empty") };
+    let phase = cells::str(new, "status.phase");
+    if phase != wanted {
+        let why = format!("may only be '{wanted}' if `deletionTimestamp` is {when}");
+        errors.push(field::invalid(&Path::new("status").child("Phase"), phase, why));
+    }
+}

@@ -1,7 +1,7 @@
 //! Node (v1).
 
 use crate::check::{Node, in_order};
-use crate::core::pod_spec;
+use crate::core::node_status;
 use crate::ip;
 use std::collections::BTreeSet;
 use trireme_machinery::field::{self, ErrorList};
@@ -15,6 +15,7 @@ use trireme_machinery::meta;
 use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
 
 /// What it is.
@@ -24,7 +25,7 @@ pub(crate) fn definition() -> Definition {
         .short(&["no"])
         .stored_at("minions")
         .serves("proxy", "NodeProxyOptions", &["create", "delete", "get", "patch", "update"])
-        .status()
+        .status(Strategy::checked(node_status::validate_update).prepared_by(node_status::prepare))
         .created_with_status()
         .hooks(NodeRules)
 }
@@ -90,10 +91,11 @@ impl Hooks for NodeRules {
             ));
         }
         if changed("providerID") {
-            errors.push(field::forbidden(
-                &is.path.child("providerID"),
-                "node updates may not change providerID except from \"\" to valid",
-            ));
+            let how = if is.is_empty("providerID") { "cleared" } else { "modified" };
+            errors.push(field::invalid(&is.path.child("providerID"), &(), format!("field cannot be {how} once set")));
+        }
+        if is.str("externalID") != was.str("externalID") {
+            errors.push(field::forbidden(&is.path.child("externalID"), "may not be updated"));
         }
         errors
     }
@@ -163,13 +165,7 @@ fn kernel(node: &Value) -> String {
 fn validate(node: &Value, errors: &mut ErrorList) {
     let spec = Node::of(node, "spec");
     taints(&spec, errors);
-    let status = Node::of(node, "status");
-    for key in ["capacity", "allocatable"] {
-        for (resource, amount) in status.entries(key) {
-            pod_spec::resource_name(resource, &amount.path, errors);
-            pod_spec::quantity_value(resource, &amount, errors);
-        }
-    }
+    node_status::validate(node, errors);
     let ranges = spec.list("podCIDRs");
     for range in &ranges {
         errors.extend(ip::range(&range.path, range.text()));

@@ -6,18 +6,21 @@ use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
 use trireme_machinery::names;
+use trireme_machinery::tree;
 
 use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolume", "persistentvolumes")
+        .returns_deleted()
         .cluster()
         .short(&["pv"])
-        .status()
+        .status(Strategy::unchecked().prepared_by(prepare_status))
         .hooks(PersistentVolume)
 }
 
@@ -34,18 +37,6 @@ impl Hooks for PersistentVolume {
             json!({"phase": "Pending", "lastPhaseTransitionTime": trireme_machinery::time::format(ctx.now)});
     }
 
-    fn prepare_update_status(&self, new: &mut Value, old: &Value, ctx: &Context<'_>) {
-        let key = "lastPhaseTransitionTime";
-        let (had, has) = (old["status"].get(key), new["status"].get(key));
-        if new["status"]["phase"] != old["status"]["phase"] {
-            if has.is_none() || has == had {
-                new["status"][key] = trireme_machinery::time::format(ctx.now).into();
-            }
-        } else if let (None, Some(time)) = (has, had) {
-            new["status"][key] = time.clone();
-        }
-    }
-
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
@@ -54,7 +45,13 @@ impl Hooks for PersistentVolume {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
+        let mut new = new.clone();
+        // The one part of a source that may come later.
+        let secret = ["spec", "csi", "controllerExpandSecretRef"];
+        if tree::get(old, &secret).is_none() {
+            tree::remove(&mut new, &secret);
+        }
+        let (new, old) = (Node::of(&new, "spec"), Node::of(old, "spec"));
         let sources = |spec: &Node<'_>| -> Vec<(String, Value)> {
             let all = spec.value.as_object().into_iter().flatten();
             all.filter(|(key, _)| !NOT_SOURCES.contains(&key.as_str())).map(|(k, v)| (k.clone(), v.clone())).collect()
@@ -65,11 +62,20 @@ impl Hooks for PersistentVolume {
                 "spec.persistentvolumesource is immutable after creation",
             ));
         }
-        immutable(&new, &old, "volumeMode", &mut errors);
-        if old.has("nodeAffinity") && new.get("nodeAffinity").value != old.get("nodeAffinity").value {
-            immutable(&new, &old, "nodeAffinity", &mut errors);
+        // Upstream names these two without their parent.
+        immutable(&Node::root(new.value), &old, "volumeMode", &mut errors);
+        if old.has("nodeAffinity") {
+            immutable(&Node::root(new.value), &old, "nodeAffinity", &mut errors);
+        }
+        if old.has("volumeAttributesClassName") && !new.has("volumeAttributesClassName") {
+            let at = new.path.child("volumeAttributesClassName");
+            errors.push(field::forbidden(&at, "update from non-nil value to nil is forbidden"));
         }
         errors
+    }
+
+    fn warnings(&self, volume: &Value, _: Option<&Value>, _: &Context<'_>) -> Vec<String> {
+        super::storage_warnings::of_volume(volume)
     }
 }
 
@@ -176,5 +182,18 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
                 "has to be specified when using volumeAttributesClassName",
             ));
         }
+    }
+}
+
+/// Notes when the phase changed, unless the writer does.
+fn prepare_status(new: &mut Value, old: &Value, ctx: &Context<'_>) {
+    let key = "lastPhaseTransitionTime";
+    let (had, has) = (old["status"].get(key), new["status"].get(key));
+    if new["status"]["phase"] != old["status"]["phase"] {
+        if has.is_none() || has == had {
+            new["status"][key] = trireme_machinery::time::format(ctx.now).into();
+        }
+    } else if let (None, Some(time)) = (has, had) {
+        new["status"][key] = time.clone();
     }
 }

@@ -1,22 +1,23 @@
 //! PersistentVolumeClaim (v1).
 
-use crate::check::{Node, immutable};
-use crate::core::pod_spec;
+use crate::check::Node;
+use crate::core::{claim_update, pod_spec, storage_warnings};
 use serde_json::{Value, json};
-use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::field::ErrorList;
 use trireme_machinery::meta;
 
 use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
-use crate::internal::difference;
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolumeClaim", "persistentvolumeclaims")
+        .returns_deleted()
         .short(&["pvc"])
-        .status()
+        .status(Strategy::checked(claim_update::status))
         .hooks(PersistentVolumeClaim)
 }
 
@@ -48,8 +49,12 @@ impl Hooks for PersistentVolumeClaim {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        update(new, old, &mut errors);
+        claim_update::spec(new, old, &mut errors);
         errors
+    }
+
+    fn warnings(&self, claim: &Value, _: Option<&Value>, _: &Context<'_>) -> Vec<String> {
+        storage_warnings::of_claim(claim)
     }
 }
 
@@ -127,37 +132,4 @@ fn data_sources(claim: &mut Value) {
         }
         _ => {}
     }
-}
-
-/// A claim may grow, be bound once and change its class of attributes; nothing else.
-fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
-    let storage = |spec: &Node<'_>| spec.get("resources").get("requests").get("storage").quantity();
-    let mut same = is.value.clone();
-    if let Some(spec) = same.as_object_mut() {
-        let mut keep = |key: &str| match was.value.get(key) {
-            Some(value) => spec.insert(key.to_owned(), value.clone()),
-            None => spec.remove(key),
-        };
-        if was.is_empty("volumeName") {
-            keep("volumeName");
-        }
-        keep("volumeAttributesClassName");
-        if cells::str(old, "status.phase") == "Bound" {
-            keep("resources");
-        }
-    }
-    if same != *was.value {
-        let why =
-            "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
-        let diff = difference("core.v1.PersistentVolumeClaimSpec", was.value, &same);
-        errors.push(field::forbidden(&is.path, format!("{why}\n{diff}")));
-    }
-    if let (Some(is_now), Some(had)) = (storage(&is), storage(&was))
-        && is_now < had
-    {
-        let at = is.path.child("resources").child("requests").child("storage");
-        errors.push(field::forbidden(&at, "field can not be less than status.capacity"));
-    }
-    immutable(&is, &was, "volumeMode", errors);
 }

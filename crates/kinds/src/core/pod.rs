@@ -4,29 +4,40 @@ use serde_json::{Value, json};
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::gvk::GroupVersionKind;
 
+use super::pod_create;
 use super::{pod_spec, pod_table, pod_update, pod_warnings, qos};
 use crate::cells;
 use crate::check::Node;
-use crate::definition::Definition;
+use crate::definition::{Definition, UPDATE_VERBS};
 use crate::hooks::{Context, Hooks};
+use crate::strategy::{Strategy, reset};
 use crate::table::TableColumn;
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
+    let ephemeral = Strategy::new(|new, old, _| pod_update::ephemeral_containers(new, old))
+        .prepared_by(pod_update::prepare_ephemeral_containers);
+    let resize = Strategy::new(|new, old, _| pod_update::resize(new, old)).prepared_by(pod_update::prepare_resize);
+    // Old kubelets corrupt owner references, and nobody takes a deletion back through the status.
+    let status = Strategy::new(|new, old, _| pod_update::status(new, old))
+        .resets(&["metadata", "ownerReferences"])
+        .resets(&["metadata", "deletionTimestamp"])
+        .prepared_by(prepare_status);
     Definition::new("", "v1", "Pod", "pods")
+        .returns_deleted()
         .short(&["po"])
         .category("all")
         .generation()
         .serves("attach", "PodAttachOptions", &["create", "get"])
         .serves("binding", "Binding", &["create"])
-        .serves("ephemeralcontainers", "Pod", &["get", "patch", "update"])
+        .updated_through("ephemeralcontainers", &UPDATE_VERBS, ephemeral)
         .subresource("eviction", GroupVersionKind::new("policy", "v1", "Eviction"), &["create"])
         .serves("exec", "PodExecOptions", &["create", "get"])
         .serves("log", "Pod", &["get"])
         .serves("portforward", "PodPortForwardOptions", &["create", "get"])
         .serves("proxy", "PodProxyOptions", &["create", "delete", "get", "patch", "update"])
-        .serves("resize", "Pod", &["get", "patch", "update"])
-        .status()
+        .updated_through("resize", &UPDATE_VERBS, resize)
+        .status(status)
         .hooks(Pod)
 }
 
@@ -74,6 +85,7 @@ impl Hooks for Pod {
     }
 
     fn prepare_create(&self, pod: &mut Value, ctx: &Context<'_>) {
+        pod_create::complete(pod);
         let class = qos::class(pod);
         let mut status = json!({"phase": "Pending", "qosClass": class});
         if !cells::list(pod, "spec.schedulingGates").is_empty() {
@@ -86,28 +98,10 @@ impl Hooks for Pod {
         pod["status"] = status;
     }
 
-    fn prepare_update_status(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        // Old kubelets corrupt owner references, and nobody takes a deletion back through the status.
-        for key in ["ownerReferences", "deletionTimestamp"] {
-            match old["metadata"].get(key) {
-                Some(value) => new["metadata"][key] = value.clone(),
-                None => {
-                    if let Some(metadata) = new["metadata"].as_object_mut() {
-                        metadata.remove(key);
-                    }
-                }
-            }
-        }
-        observed_generations(new, old);
-        for key in
-            ["qosClass", "resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses"]
-        {
-            let (had, has) = (old["status"].get(key), new["status"].get(key));
-            if has.is_none_or(|v| v == "")
-                && let Some(value) = had
-            {
-                new["status"][key] = value.clone();
-            }
+    fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
+        // Older clients drop what they don't know.
+        if new["spec"]["resources"].is_null() {
+            reset(new, old, &["spec", "resources"]);
         }
     }
 
@@ -128,26 +122,6 @@ impl Hooks for Pod {
         pod_update::update(new, old)
     }
 
-    fn validate_update_status(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
-        pod_update::status(new, old)
-    }
-
-    fn prepare_subresource(&self, subresource: &str, new: &mut Value, old: &Value) {
-        match subresource {
-            "ephemeralcontainers" => keep_but(new, old, "ephemeralContainers"),
-            "resize" => pod_update::prepare_resize(new, old),
-            _ => {}
-        }
-    }
-
-    fn validate_subresource(&self, subresource: &str, new: &Value, old: &Value) -> ErrorList {
-        match subresource {
-            "ephemeralcontainers" => pod_update::ephemeral_containers(new, old),
-            "resize" => pod_update::resize(new, old),
-            _ => ErrorList::new(),
-        }
-    }
-
     fn graceful_delete(&self, pod: &Value, requested: Option<i64>) -> Option<i64> {
         let period =
             requested.or_else(|| cells::at(pod, "spec.terminationGracePeriodSeconds").as_i64()).unwrap_or_default();
@@ -159,19 +133,19 @@ impl Hooks for Pod {
     }
 }
 
-/// Keeps of an update only one field of the spec.
-fn keep_but(new: &mut Value, old: &Value, key: &str) {
-    let mut kept = old.clone();
-    match new["spec"].get(key) {
-        Some(value) => kept["spec"][key] = value.clone(),
-        None => {
-            if let Some(spec) = kept["spec"].as_object_mut() {
-                spec.remove(key);
-            }
+/// Keeps what older kubelets leave out of a status.
+fn prepare_status(new: &mut Value, old: &Value, _: &Context<'_>) {
+    observed_generations(new, old);
+    for key in
+        ["qosClass", "resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses"]
+    {
+        let (had, has) = (old["status"].get(key), new["status"].get(key));
+        if has.is_none_or(|v| v == "")
+            && let Some(value) = had
+        {
+            new["status"][key] = value.clone();
         }
     }
-    kept["metadata"] = new["metadata"].clone();
-    *new = kept;
 }
 
 /// Keeps the generations that a status says it has observed, if the new one says nothing about that.

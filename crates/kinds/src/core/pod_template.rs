@@ -11,7 +11,7 @@ use trireme_machinery::field::ErrorList;
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
-    Definition::new("", "v1", "PodTemplate", "podtemplates").generation().hooks(PodTemplate)
+    Definition::new("", "v1", "PodTemplate", "podtemplates").returns_deleted().generation().hooks(PodTemplate)
 }
 
 #[derive(Debug)]

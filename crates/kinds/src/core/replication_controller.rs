@@ -6,6 +6,7 @@ use crate::core::{pod_spec, pod_warnings};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide};
 use crate::workload;
 use serde_json::Value;
@@ -20,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .names(NameRule::DeclaredSubdomain)
         .generation()
         .scale()
-        .status()
+        .status(Strategy::checked(validate_status))
         .orphans()
         .hooks(ReplicationController)
 }
@@ -46,10 +47,6 @@ impl Hooks for ReplicationController {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
         errors
-    }
-
-    fn validate_update_status(&self, new: &Value, _: &Value, _: &Context<'_>) -> ErrorList {
-        workload::status_counts(new, &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"], "readyReplicas")
     }
 }
 
@@ -89,4 +86,13 @@ fn validate(controller: &Value, errors: &mut ErrorList) {
     }
     errors.extend(pod_spec::template(&template));
     workload::always_running(&spec, &template, "ReplicationController", errors);
+}
+
+fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    workload::status_counts(
+        new,
+        &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"],
+        "readyReplicas",
+        errors,
+    );
 }

@@ -7,16 +7,20 @@ use trireme_machinery::field::{self, ErrorList};
 
 use crate::cells;
 use crate::definition::Definition;
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ResourceQuota", "resourcequotas")
+        .keeps_account()
+        .returns_deleted()
         .short(&["quota"])
-        .status()
+        .status(Strategy::checked(validate_status))
         .table(TABLE)
         .check(validate)
         .check_update(validate_update)
+        .warn_on_create(warnings)
 }
 
 /// What `kubectl get` shows.
@@ -65,10 +69,7 @@ const SCOPES: [&str; 7] = [
 
 fn validate(quota: &Value, errors: &mut ErrorList) {
     let spec = Node::of(quota, "spec");
-    for (resource, amount) in spec.entries("hard") {
-        pod_spec::quota_resource_name(resource, &amount.path, errors);
-        pod_spec::quantity_value(resource, &amount, errors);
-    }
+    validate_amounts(&spec, "hard", errors);
     let scopes = spec.list("scopes");
     if scopes.iter().any(|s| !SCOPES.contains(&s.text())) {
         spec.invalid("scopes", "unsupported scope", errors);
@@ -117,4 +118,31 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     if scopes(&is) != scopes(&was) {
         is.invalid("scopes", "field is immutable", errors);
     }
+}
+
+fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    for key in ["hard", "used"] {
+        validate_amounts(&Node::of(new, "status"), key, errors);
+    }
+}
+
+fn validate_amounts(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
+    for (resource, amount) in parent.entries(key) {
+        pod_spec::quota_resource_name(resource, &amount.path, errors);
+        pod_spec::quantity_value(resource, &amount, errors);
+    }
+}
+
+/// Of requests that may be more than their limits.
+fn warnings(quota: &Value) -> Vec<String> {
+    let hard = Node::of(quota, "spec").get("hard");
+    let amount = |name: String| Some((hard.get(&name).quantity()?, name));
+    let warning = |resource: &str| {
+        let bare = || amount(resource.to_owned()).filter(|_| matches!(resource, "cpu" | "memory"));
+        let (request, requests) = amount(format!("requests.{resource}")).or_else(bare)?;
+        let (limit, limits) = amount(format!("limits.{resource}"))?;
+        (request > limit)
+            .then(|| format!("ResourceQuota {requests} ({request}) should be less than {limits} ({limit})"))
+    };
+    ["cpu", "memory", "storage", "ephemeral-storage"].into_iter().filter_map(warning).collect()
 }

@@ -10,16 +10,18 @@ use crate::defaults::{Object, absent, empty, ensure, items, object, text};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Service", "services")
+        .returns_deleted()
         .short(&["svc"])
         .category("all")
         .stored_at("services/specs")
         .serves("proxy", "ServiceProxyOptions", &["create", "delete", "get", "patch", "update"])
-        .status()
+        .status(Strategy::checked(super::load_balancer::of_service))
         .create_on_update()
         .names(NameRule::Label)
         .hooks(Service)

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use trireme_machinery::gvk::GroupVersionKind;
+use trireme_machinery::meta;
 
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
@@ -10,6 +11,7 @@ use crate::table::{NAME_AND_AGE, TableColumn};
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ServiceAccount", "serviceaccounts")
+        .returns_deleted()
         .short(&["sa"])
         .subresource("token", GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest"), &["create"])
         .hooks(ServiceAccount)
@@ -29,6 +31,14 @@ impl Hooks for ServiceAccount {
 
     fn prepare_update(&self, new: &mut Value, _: &Value, _: &Context<'_>) {
         only_names(new);
+    }
+
+    fn warnings(&self, account: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
+        const KEY: &str = "kubernetes.io/enforce-mountable-secrets";
+        let enforces = |account: &Value| meta::annotation(account, KEY).is_some();
+        let why = "deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets";
+        let is_new = enforces(account) && !old.is_some_and(enforces);
+        Vec::from_iter(is_new.then(|| format!("metadata.annotations[{KEY}]: {why}")))
     }
 }
 

@@ -1,11 +1,12 @@
-//! Objects of Kubernetes within a custom resource say what they are.
+//! Objects of Kubernetes within a custom resource say what they are, and have metadata like any other.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
 use crate::apiextensions::{Child, Props};
+use crate::{NameRule, metadata};
 
 /// What is wrong with them.
 pub(super) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut ErrorList) {
@@ -14,6 +15,9 @@ pub(super) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut Err
             if props.embedded {
                 for key in ["apiVersion", "kind"] {
                     named(key, map.get(key), &at.child(key), errors);
+                }
+                if let Some(Value::Object(fields)) = map.get("metadata") {
+                    errors.extend(of_metadata(fields.clone(), &at.child("metadata")));
                 }
             }
             for (key, value) in map {
@@ -30,6 +34,13 @@ pub(super) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut Err
         }
         _ => {}
     }
+}
+
+/// Neither a name nor a namespace is needed.
+fn of_metadata(mut fields: Map<String, Value>, at: &Path) -> ErrorList {
+    fields.entry("name").or_insert_with(|| "unnamed".into());
+    let namespaced = fields.contains_key("namespace");
+    metadata::validate_with(&fields.into(), namespaced, |name, prefix| NameRule::PathSegment.check(name, prefix), at)
 }
 
 fn named(key: &str, value: Option<&Value>, at: &Path, errors: &mut ErrorList) {

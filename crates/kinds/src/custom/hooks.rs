@@ -13,6 +13,7 @@ use super::{Custom, embedded, finalizers, lists};
 use crate::apiextensions::values;
 use crate::check::Node;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::{Strategy, reset};
 use crate::table::Column;
 
 /// The paths of a scale's numbers.
@@ -65,6 +66,27 @@ impl CustomResource {
         errors
     }
 
+    /// The rules of its `status` subresource.
+    pub(super) fn status(self: Arc<Self>) -> Strategy {
+        Strategy::new(move |new, old, ctx| self.check_status(new, old, ctx))
+            .never_owns(&["spec"])
+            .never_owns(&["metadata"])
+            .prepared_by(only_status)
+    }
+
+    fn check_status(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
+        let mut errors = ErrorList::new();
+        if let (Some(props), Some(status)) = (self.custom.props.properties.get("status"), new.get("status")) {
+            values::validate(props, status, old.get("status"), &Path::new("status"), &mut errors);
+        }
+        if let Some(scale) = &self.scale {
+            self.check_number(new, &scale.found, &mut errors);
+        }
+        errors.extend(self.twice(new, Some(old)));
+        errors.extend(self.broken(new, Some(old), &errors, ctx));
+        errors
+    }
+
     /// What sets and lists with keys have twice; nothing if an update found them so.
     fn twice(&self, object: &Value, old: Option<&Value>) -> ErrorList {
         let find = |object: &Value| {
@@ -109,37 +131,12 @@ impl Hooks for CustomResource {
         differs(new, old) || differs(old, new)
     }
 
-    fn prepare_update_status(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        // Of the metadata, only who owns what and the version that was read are the request's.
-        let mut metadata = old["metadata"].clone();
-        for key in ["managedFields", "resourceVersion"] {
-            match new["metadata"].get(key) {
-                Some(value) => metadata[key] = value.clone(),
-                None => _ = metadata.as_object_mut().and_then(|metadata| metadata.remove(key)),
-            }
-        }
-        new["metadata"] = metadata;
-    }
-
     fn validate(&self, object: &Value, ctx: &Context<'_>) -> ErrorList {
         self.check(object, None, ctx)
     }
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         self.check(new, Some(old), ctx)
-    }
-
-    fn validate_update_status(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
-        let mut errors = ErrorList::new();
-        if let (Some(props), Some(status)) = (self.custom.props.properties.get("status"), new.get("status")) {
-            values::validate(props, status, old.get("status"), &Path::new("status"), &mut errors);
-        }
-        if let Some(scale) = &self.scale {
-            self.check_number(new, &scale.found, &mut errors);
-        }
-        errors.extend(self.twice(new, Some(old)));
-        errors.extend(self.broken(new, Some(old), &errors, ctx));
-        errors
     }
 
     fn warnings(&self, new: &Value, old: Option<&Value>, ctx: &Context<'_>) -> Vec<String> {
@@ -162,4 +159,12 @@ impl Hooks for CustomResource {
     fn selectable_field_names(&self) -> Vec<&str> {
         self.selectable.iter().map(String::as_str).collect()
     }
+}
+
+/// Only the status, who owns what and the version that was read are the request's.
+fn only_status(new: &mut Value, old: &Value, _: &Context<'_>) {
+    let asked = std::mem::replace(new, old.clone());
+    reset(new, &asked, &["status"]);
+    reset(new, &asked, &["metadata", "managedFields"]);
+    reset(new, &asked, &["metadata", "resourceVersion"]);
 }

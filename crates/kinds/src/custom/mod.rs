@@ -23,8 +23,9 @@ use trireme_machinery::schema::decode::{DecodeError, Strictness};
 use trireme_machinery::schema::{Schema, TypeId};
 
 use crate::apiextensions::Props;
-pub use crate::apiextensions::is_established;
+pub use crate::apiextensions::{is_established, settle};
 use crate::check::Node;
+use crate::compare_versions;
 use crate::{Kind, Registry, Rules, ScalePaths, Subresource};
 pub use conversion::Conversion;
 
@@ -38,9 +39,8 @@ pub struct Defined {
     pub served: Vec<Arc<Kind>>,
     /// The kind in the version that is stored.
     pub stored: Arc<Kind>,
-    /// The kind in the other versions that objects may still be stored in. None where nobody but us converts them: then each
-    /// is read as if it were of the stored version.
-    pub older: Vec<Arc<Kind>>,
+    /// The kind in every version, served or not.
+    pub versions: Vec<Arc<Kind>>,
 }
 
 /// What a definition says of the objects of a version.
@@ -51,9 +51,12 @@ pub struct Custom {
     metadata: TypeId,
     /// Who converts them; nobody where only the apiVersion differs.
     pub conversion: Option<Conversion>,
+    /// Whether the definition is being deleted.
+    pub(crate) terminating: bool,
 }
 
-/// What a definition defines; None while its names are not settled, or if it can't be understood.
+/// What a definition defines; None while its names are not settled, if it can't be understood, or if its objects would lie
+/// among those of a built-in kind. What is built in is never replaced.
 #[must_use]
 pub fn define(definition: &Value) -> Option<Defined> {
     if !is_established(definition) {
@@ -62,16 +65,22 @@ pub fn define(definition: &Value) -> Option<Defined> {
     let spec = Node::of(definition, "spec");
     let versions = spec.list("versions");
     let stored = Arc::new(kind(definition, versions.iter().find(|version| version.flag("storage"))?)?);
-    let (mut served, mut older) = (Vec::new(), Vec::new());
-    for version in versions {
-        if version.flag("storage") {
-            served.extend(version.flag("served").then(|| stored.clone()));
-        } else if let Some(kind) = kind(definition, &version).map(Arc::new) {
-            served.extend(version.flag("served").then(|| kind.clone()));
-            older.extend(Conversion::of(definition).map(|_| kind));
-        }
+    let builtin = Registry::builtin();
+    if builtin.iter().any(|kind| kind.storage == stored.storage) {
+        return None;
     }
-    Some(Defined { served, stored, older })
+    let (mut served, mut all) = (Vec::new(), Vec::new());
+    for version in versions {
+        let kind =
+            if version.flag("storage") { Some(stored.clone()) } else { kind(definition, &version).map(Arc::new) };
+        served.extend(kind.clone().filter(|_| version.flag("served")));
+        all.extend(kind);
+    }
+    served.retain(|kind| {
+        let Kind { group, version, plural, kind, .. } = &**kind;
+        builtin.by_resource(group, version, plural).is_none() && builtin.by_kind(group, version, kind).is_none()
+    });
+    Some(Defined { served, stored, versions: all })
 }
 
 /// The kind in one version.
@@ -83,15 +92,19 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
     let props: Props = serde_json::from_value(schema.clone()).ok()?;
     let type_name = type_name(group, name, names.str("kind"));
     let (types, ty, metadata) = schema::types(&props, &type_name, Registry::builtin().schema());
-    let custom = Arc::new(Custom { props, metadata, conversion: Conversion::of(definition) });
+    let custom = Arc::new(Custom {
+        props,
+        metadata,
+        conversion: Conversion::of(definition),
+        terminating: meta::is_deleting(definition),
+    });
     let texts = |key: &str| names.list(key).iter().map(|name| name.text().to_owned()).collect();
     let parts = version.get("subresources");
     let (has_status, scale) = (parts.has("status"), parts.given("scale"));
     let subresource = |name: &str, kind| Subresource { name: name.to_owned(), kind, verbs: owned(&UPDATE_VERBS) };
     let own = GroupVersionKind::new("", "", names.str("kind"));
     let scaled = scale.as_ref().map(|_| subresource("scale", GroupVersionKind::new("autoscaling", "v1", "Scale")));
-    // Nothing new begins where everything is about to be deleted.
-    let verbs = VERBS.into_iter().filter(|verb| *verb != "create" || !meta::is_deleting(definition));
+    let hooks = Arc::new(hooks::CustomResource::new(custom.clone(), version, has_status));
     Some(Kind {
         group: group.to_owned(),
         version: name.to_owned(),
@@ -102,7 +115,8 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
         short_names: texts("shortNames"),
         categories: texts("categories"),
         namespaced: spec.str("scope") == "Namespaced",
-        verbs: verbs.map(str::to_owned).collect(),
+        verbs: owned(&VERBS),
+        deprecation: version.flag("deprecated").then(|| deprecation(&spec, version)),
         subresources: scaled.into_iter().chain(has_status.then(|| subresource("status", own))).collect(),
         scale: scale.map(|scale| ScalePaths {
             spec_replicas: scale.str("specReplicasPath").to_owned(),
@@ -120,9 +134,24 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
         },
         schema: Arc::new(types),
         ty,
-        hooks: Arc::new(hooks::CustomResource::new(custom.clone(), version, has_status)),
+        strategies: has_status.then(|| ("status", hooks.clone().status())).into_iter().collect(),
+        hooks,
         custom: Some(custom),
     })
+}
+
+/// The warning of a deprecated version: its own, or one that names the newest version to use in its place.
+fn deprecation(spec: &Node<'_>, version: &Node<'_>) -> String {
+    if let Some(warning) = version.given("deprecationWarning") {
+        return warning.text().to_owned();
+    }
+    let (group, name, kind) = (spec.str("group"), version.str("name"), spec.get("names").str("kind"));
+    let usable = spec.list("versions").into_iter().filter(|other| other.flag("served") && !other.flag("deprecated"));
+    let newest = usable.map(|other| other.str("name")).min_by(|a, b| compare_versions(a, b));
+    match newest.filter(|newest| compare_versions(newest, name).is_lt()) {
+        Some(newest) => format!("{group}/{name} {kind} is deprecated; use {group}/{newest} {kind}"),
+        None => format!("{group}/{name} {kind} is deprecated"),
+    }
 }
 
 fn owned(list: &[&str]) -> Vec<String> {
@@ -194,6 +223,39 @@ mod tests {
         assert_eq!(object["spec"], spec);
     }
 
+    /// What is wrong with a `spec` of this schema.
+    fn mistakes(schema: Value, spec: Value) -> Vec<String> {
+        let context = crate::Context::internal(jiff::Timestamp::UNIX_EPOCH);
+        widget(schema).hooks.validate(&json!({"spec": spec}), &context).iter().map(ToString::to_string).collect()
+    }
+
+    /// The words are those of kube-openapi's validators, and of upstream's `validateEmbeddedResource`.
+    #[test]
+    fn values_are_refused_as_upstream_refuses_them() {
+        let embedded = json!({"type": "object", "x-kubernetes-embedded-resource": true});
+        let pod = |metadata: Value| json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata});
+        let day = json!({"type": "string", "format": "duration", "x-kubernetes-validations": [{"rule": "self < duration('25h')"}]});
+        assert!(mistakes(embedded.clone(), pod(json!({"namespace": "a"}))).is_empty());
+        assert!(mistakes(day.clone(), json!("1d")).is_empty());
+        for (schema, spec, why) in [
+            (json!({"type": "integer", "format": "int32"}), json!(1_i64 << 31), "integer with format int32 in spec"),
+            (json!({"type": "integer"}), json!(1e19), "integer (default format) in spec"),
+            (json!({"type": "number", "format": "float"}), json!(1e39), "number with format float in spec"),
+            (json!({"type": "string", "minLength": 1, "pattern": "a"}), json!(""), "should be at least 1 chars long"),
+            (json!({"type": "string", "nullable": true, "enum": ["a"]}), Value::Null, "Unsupported value"),
+            (day, json!("2d"), "failed rule"),
+            (
+                embedded.clone(),
+                pod(json!({"name": ".."})),
+                r#"spec.metadata.name: Invalid value: "..": may not be '..'"#,
+            ),
+            (embedded, pod(json!({"labels": {"a": "?"}})), r#"spec.metadata.labels: Invalid value: "?""#),
+        ] {
+            let found = mistakes(schema, spec);
+            assert!(matches!(&found[..], [one] if one.contains(why)), "{why}: {found:?}");
+        }
+    }
+
     /// Upstream's `statusStrategy` judges the lists of the whole object, unless they were wrong before.
     #[test]
     fn a_status_has_each_of_its_conditions_once() {
@@ -209,7 +271,7 @@ mod tests {
         };
         let context = crate::Context::internal(jiff::Timestamp::UNIX_EPOCH);
         let judge = |new: &[&str], old: &[&str]| {
-            let errors = kind.hooks.validate_update_status(&object(new), &object(old), &context);
+            let errors = kind.strategies["status"].validate(&object(new), &object(old), &context);
             errors.into_iter().map(|error| error.field).collect::<Vec<_>>()
         };
         assert_eq!(judge(&["Ready", "Known"], &["Ready"]), Vec::<String>::new());

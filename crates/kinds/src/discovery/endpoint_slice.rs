@@ -54,6 +54,11 @@ impl Hooks for EndpointSlice {
         immutable(&new, &old, "addressType", &mut errors);
         errors
     }
+
+    fn warnings(&self, slice: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
+        let is_deprecated = old.is_none() && slice["addressType"] == "FQDN";
+        Vec::from_iter(is_deprecated.then(|| "spec.addressType: FQDN endpoints are deprecated".to_owned()))
+    }
 }
 
 /// Version 1 has a field for the topology of beta versions, which it does not take.

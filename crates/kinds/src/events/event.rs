@@ -12,6 +12,7 @@ use crate::table::TableColumn;
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("events.k8s.io", "v1", "Event", "events")
+        .not_collected()
         .short(&["ev"])
         .stored_as("v1")
         .create_on_update()

@@ -16,7 +16,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("flowcontrol.apiserver.k8s.io", "v1", "FlowSchema", "flowschemas")
         .cluster()
         .generation()
-        .status()
+        .status(super::status::strategy())
         .table(TABLE)
         .check(validate)
 }

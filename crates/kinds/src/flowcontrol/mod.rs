@@ -3,6 +3,7 @@
 mod defaults;
 mod flow_schema;
 mod priority_level_configuration;
+mod status;
 
 pub(crate) use defaults::DEFAULTS;
 

@@ -14,7 +14,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("flowcontrol.apiserver.k8s.io", "v1", "PriorityLevelConfiguration", "prioritylevelconfigurations")
         .cluster()
         .generation()
-        .status()
+        .status(super::status::strategy())
         .table(TABLE)
         .check(validate)
 }

@@ -1,7 +1,7 @@
 //! Ingress (v1 of networking.k8s.io).
 
 use crate::check::Node;
-use crate::ip;
+use crate::core::load_balancer;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use trireme_machinery::field::{self, ErrorList};
@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 
 /// What it is.
@@ -22,7 +23,7 @@ pub(crate) fn definition() -> Definition {
         .short(&["ing"])
         .stored_at("ingress")
         .generation()
-        .status()
+        .status(Strategy::checked(load_balancer::of_ingress))
         .hooks(Ingress)
 }
 
@@ -53,20 +54,10 @@ impl Hooks for Ingress {
         errors
     }
 
-    fn validate_update_status(&self, new: &Value, _: &Value, _: &Context<'_>) -> ErrorList {
-        let mut errors = ErrorList::new();
-        for point in Node::of(new, "status").get("loadBalancer").list("ingress") {
-            if !point.is_empty("ip") {
-                errors.extend(ip::address(&point.path.child("ip"), point.str("ip")));
-            }
-            if !point.is_empty("hostname") {
-                point.named("hostname", names::is_dns1123_subdomain, &mut errors);
-                if point.str("hostname").parse::<IpAddr>().is_ok() {
-                    point.invalid("hostname", NOT_AN_ADDRESS, &mut errors);
-                }
-            }
-        }
-        errors
+    fn warnings(&self, ingress: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
+        let by_annotation = meta::annotation(ingress, CLASS).is_some() && ingress["spec"]["ingressClassName"].is_null();
+        let warning = || format!("annotation {CLASS:?} is deprecated, please use 'spec.ingressClassName' instead");
+        Vec::from_iter((old.is_none() && by_annotation).then(warning))
     }
 }
 

@@ -8,13 +8,14 @@ use trireme_machinery::field::{self, ErrorList};
 
 use crate::cells;
 use crate::definition::Definition;
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "ServiceCIDR", "servicecidrs")
         .cluster()
-        .status()
+        .status(Strategy::unchecked().resets(&["metadata"]))
         .table(TABLE)
         .check(validate)
         .check_update(validate_update)

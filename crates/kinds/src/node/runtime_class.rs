@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use crate::cells;
 use crate::check::{Node, immutable};
 use crate::core::pod_spec;
+use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::metadata;
 use crate::table::{AGE, NAME, TableColumn, column, words};
@@ -22,6 +23,7 @@ pub(crate) fn definition() -> Definition {
         .table(TABLE)
         .check(validate)
         .check_update(validate_update)
+        .warn(warnings)
 }
 
 /// What `kubectl get` shows.
@@ -52,4 +54,11 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     immutable(&Node::root(new), &Node::root(old), "handler", errors);
+}
+
+/// Of labels of Nodes that are on their way out.
+fn warnings(class: &Value) -> Vec<String> {
+    let labels = Node::of(class, "scheduling").entries("nodeSelector");
+    let old = labels.iter().filter_map(|(key, _)| pod_warnings::old_label(key));
+    old.map(|why| format!("scheduling.nodeSelector: {why}")).collect()
 }

@@ -7,19 +7,22 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
 
 use crate::cells;
+use crate::conditions;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("policy", "v1", "PodDisruptionBudget", "poddisruptionbudgets")
+        .keeps_account()
         .free_finalizers()
         .names(NameRule::PathSegment)
         .short(&["pdb"])
         .generation()
-        .status()
+        .status(Strategy::checked(validate_status))
         .conditional_update()
         .hooks(PodDisruptionBudget)
 }
@@ -35,15 +38,6 @@ impl Hooks for PodDisruptionBudget {
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
-        errors
-    }
-
-    fn validate_update_status(&self, new: &Value, _: &Value, _: &Context<'_>) -> ErrorList {
-        let mut errors = ErrorList::new();
-        let status = Node::of(new, "status");
-        for key in ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"] {
-            status.nonnegative(key, &mut errors);
-        }
         errors
     }
 }
@@ -100,4 +94,12 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         spec.selector("selector", errors);
     }
     spec.one_of("unhealthyPodEvictionPolicy", &["AlwaysAllow", "IfHealthyBudget"], errors);
+}
+
+fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    let status = Node::of(new, "status");
+    conditions::validate(&status, errors);
+    for key in ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"] {
+        status.nonnegative(key, errors);
+    }
 }

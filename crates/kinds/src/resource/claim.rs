@@ -99,10 +99,17 @@ fn devices(wanted: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// The requests that something is about: each has to be one of the claim, or an alternative of one.
-fn references(parent: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn references(parent: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
     if !at_most(parent, "requests", MAX_REQUESTS, errors) {
         return;
     }
+    let references = parent.list("requests");
+    references.iter().for_each(|one| reference(one, devices, errors));
+    once(&references, |reference| reference.text().to_owned(), errors);
+}
+
+/// One of them.
+pub(super) fn reference(reference: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
     let named = |list: Vec<Node<'_>>, name: &str| list.into_iter().any(|one| one.str("name") == name);
     let has = |reference: &str| match reference.split_once('/') {
         None => named(devices.list("requests"), reference),
@@ -111,18 +118,14 @@ fn references(parent: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
             requests.iter().any(|one| one.str("name") == request && named(one.list("firstAvailable"), alternative))
         }
     };
-    let references = parent.list("requests");
-    for reference in &references {
-        let text = reference.text();
-        let parts: Vec<&str> = text.split('/').collect();
-        if parts.len() <= 2 {
-            parts.iter().for_each(|part| name(part, &reference.path, errors));
-        }
-        if parts.len() > 2 || !has(text) {
-            let why =
-                "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
-            errors.push(field::invalid(&reference.path, text, why));
-        }
+    let text = reference.text();
+    let parts: Vec<&str> = text.split('/').collect();
+    if parts.len() <= 2 {
+        parts.iter().for_each(|part| name(part, &reference.path, errors));
     }
-    once(&references, |reference| reference.text().to_owned(), errors);
+    if parts.len() > 2 || !has(text) {
+        let why =
+            "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
+        errors.push(field::invalid(&reference.path, text, why));
+    }
 }

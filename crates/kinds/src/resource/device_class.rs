@@ -13,6 +13,7 @@ use crate::table::NAME_AND_AGE;
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "DeviceClass", "deviceclasses")
+        .returns_deleted()
         .cluster()
         .names(NameRule::DeclaredSubdomain)
         .generation()

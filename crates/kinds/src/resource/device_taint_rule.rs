@@ -1,7 +1,15 @@
 //! DeviceTaintRule (v1 of resource.k8s.io).
 
+use serde_json::Value;
+use trireme_machinery::field::ErrorList;
+use trireme_machinery::{names, time, tree};
+
+use super::words;
 use crate::cells;
+use crate::check::Node;
 use crate::definition::Definition;
+use crate::hooks::{Context, Hooks};
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
 /// What it is.
@@ -9,8 +17,46 @@ pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "DeviceTaintRule", "devicetaintrules")
         .cluster()
         .generation()
-        .status()
-        .table(TABLE)
+        .status(Strategy::checked(validate_status).resets(&["metadata"]))
+        .hooks(DeviceTaintRule)
+}
+
+#[derive(Debug)]
+struct DeviceTaintRule;
+
+impl Hooks for DeviceTaintRule {
+    fn table(&self) -> &'static [TableColumn] {
+        TABLE
+    }
+
+    fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context<'_>) {
+        // Tolerations count their seconds from when the taint got its effect.
+        let (is, was) = (&new["spec"]["taint"], &old["spec"]["taint"]);
+        if is["effect"] != was["effect"] && is["timeAdded"] == was["timeAdded"] {
+            tree::set(new, &["spec", "taint", "timeAdded"], time::format(ctx.now));
+        }
+    }
+
+    fn validate(&self, rule: &Value, _: &Context<'_>) -> ErrorList {
+        let mut errors = ErrorList::new();
+        let spec = Node::of(rule, "spec");
+        let selector = spec.get("deviceSelector");
+        if selector.has("driver") {
+            selector.csi_driver("driver", &mut errors);
+        }
+        if let Some(pool) = selector.given("pool") {
+            words::pool(pool.text(), &pool.path, &mut errors);
+        }
+        if let Some(device) = selector.given("device") {
+            device.is_named(names::is_dns1123_label, &mut errors);
+        }
+        words::taint(&spec.get("taint"), &mut errors);
+        errors
+    }
+}
+
+fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    words::conditions(&Node::of(new, "status"), errors);
 }
 
 /// What `kubectl get` shows.

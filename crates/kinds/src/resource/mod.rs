@@ -1,6 +1,7 @@
 //! Group `resource.k8s.io`: one file a kind.
 
 mod claim;
+mod claim_status;
 mod defaults;
 mod device_class;
 mod device_taint_rule;

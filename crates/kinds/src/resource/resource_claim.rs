@@ -12,7 +12,8 @@ use crate::table::{AGE, NAME, TableColumn, column, words};
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "ResourceClaim", "resourceclaims")
-        .status()
+        .returns_deleted()
+        .status(super::claim_status::strategy())
         .table(TABLE)
         .check(|claim, errors| claim::validate(&Node::of(claim, "spec"), errors))
         .check_update(|new, old, errors| immutable(&Node::root(new), &Node::root(old), "spec", errors))

@@ -12,6 +12,7 @@ use crate::table::NAME_AND_AGE;
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "ResourceClaimTemplate", "resourceclaimtemplates")
+        .returns_deleted()
         .table(NAME_AND_AGE)
         .check(validate)
         .check_update(|new, old, errors| {

@@ -13,6 +13,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "ResourceSlice", "resourceslices")
+        .returns_deleted()
         .cluster()
         .generation()
         .hooks(ResourceSlice)
@@ -40,6 +41,13 @@ impl Hooks for ResourceSlice {
 
     fn selectable_field_names(&self) -> Vec<&str> {
         vec!["spec.nodeName", "spec.driver"]
+    }
+
+    fn warnings(&self, slice: &Value, _: Option<&Value>, _: &Context<'_>) -> Vec<String> {
+        let driver = cells::str(slice, "spec.driver");
+        let warning =
+            || format!("spec.driver: driver names should be lowercase; {driver:?} contains uppercase characters");
+        Vec::from_iter(driver.contains(char::is_uppercase).then(warning))
     }
 }
 

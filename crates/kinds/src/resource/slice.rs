@@ -166,7 +166,7 @@ fn counters(set: &Node<'_>, name: &str, errors: &mut ErrorList) {
 }
 
 /// What has to be so before a Pod is bound to a node with the device, and what must not be.
-fn binding(device: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn binding(device: &Node<'_>, errors: &mut ErrorList) {
     const BOTH: [&str; 2] = ["bindingConditions", "bindingFailureConditions"];
     for key in BOTH {
         if at_most(device, key, MAX_CONDITIONS, errors) {

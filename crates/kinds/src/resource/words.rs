@@ -8,6 +8,7 @@ use trireme_machinery::path::Path;
 
 use crate::check::{Node, csi_driver};
 
+const MAX_CONDITIONS: usize = 8;
 const MAX_POOL: usize = 253;
 const MAX_IDENTIFIER: usize = 32;
 /// Parameters of a driver may be so long, in bytes.
@@ -71,7 +72,17 @@ pub(super) fn configuration(config: &Node<'_>, errors: &mut ErrorList) {
         return errors.push(field::required(&config.path.child("opaque"), ""));
     };
     opaque.csi_driver("driver", errors);
-    let parameters = opaque.get("parameters");
+    raw_object(&opaque.get("parameters"), errors);
+}
+
+/// The conditions of a device or of a rule.
+pub(super) fn conditions(status: &Node<'_>, errors: &mut ErrorList) {
+    at_most(status, "conditions", MAX_CONDITIONS, errors);
+    crate::conditions::validate(status, errors);
+}
+
+/// What only a driver understands.
+pub(super) fn raw_object(parameters: &Node<'_>, errors: &mut ErrorList) {
     if parameters.value.is_null() {
         errors.push(field::required(&parameters.path, ""));
     } else if parameters.value.to_string().len() > MAX_PARAMETERS {

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use crate::check::{IMMUTABLE, Node, immutable};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::meta;
 
 use crate::cells;
 use crate::definition::Definition;
@@ -13,7 +14,11 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
-    Definition::new("storage.k8s.io", "v1", "CSIDriver", "csidrivers").cluster().conditional_update().hooks(CsiDriver)
+    Definition::new("storage.k8s.io", "v1", "CSIDriver", "csidrivers")
+        .returns_deleted()
+        .cluster()
+        .conditional_update()
+        .hooks(CsiDriver)
 }
 
 #[derive(Debug)]
@@ -27,7 +32,8 @@ impl Hooks for CsiDriver {
     fn warnings(&self, driver: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
         let spec = Node::of(driver, "spec");
         let unsafe_tokens = !spec.is_empty("tokenRequests") && !spec.has("serviceAccountTokenInSecrets");
-        let told = (old.is_none() && unsafe_tokens).then(|| {
+        let are_new = old.is_none_or(|old| old["spec"]["tokenRequests"] != spec.value["tokenRequests"]);
+        let told = (are_new && unsafe_tokens).then(|| {
             "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible \
              logging of tokens in volume attributes"
                 .to_owned()
@@ -50,6 +56,13 @@ impl Hooks for CsiDriver {
         }
         immutable(&is, &was, "volumeLifecycleModes", &mut errors);
         errors
+    }
+
+    fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
+        // It counts its changes, though it is created without a generation.
+        if self.bumps_generation(new, old) {
+            meta::set_generation(new, meta::generation(old) + 1);
+        }
     }
 }
 

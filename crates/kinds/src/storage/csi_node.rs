@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use crate::cells;
 use crate::check::{IMMUTABLE, Node};
 use crate::definition::Definition;
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -13,8 +14,9 @@ use trireme_machinery::names;
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "CSINode", "csinodes")
+        .returns_deleted()
         .cluster()
-        .status()
+        .status(Strategy::unchecked().resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
         .check(validate)

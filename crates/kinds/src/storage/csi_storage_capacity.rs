@@ -1,6 +1,7 @@
 //! CSIStorageCapacity (v1 of storage.k8s.io).
 
 use crate::check::{NOT_NEGATIVE, Node, immutable};
+use crate::core::pod_warnings;
 use crate::definition::Definition;
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
@@ -12,6 +13,7 @@ pub(crate) fn definition() -> Definition {
         .conditional_update()
         .check(validate)
         .check_update(validate_update)
+        .warn(warnings)
 }
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
@@ -29,4 +31,14 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     for key in ["nodeTopology", "storageClassName"] {
         immutable(&Node::root(new), &Node::root(old), key, errors);
     }
+}
+
+/// Of labels of Nodes that are on their way out.
+fn warnings(capacity: &Value) -> Vec<String> {
+    let (topology, mut warnings) = (Node::of(capacity, "nodeTopology"), Vec::new());
+    pod_warnings::expressions(&topology, false, &mut warnings);
+    for (key, _) in topology.entries("matchLabels") {
+        warnings.extend(pod_warnings::old_label(key).map(|why| format!("nodeTopology.matchLabels.{key}: {why}")));
+    }
+    warnings
 }

@@ -2,6 +2,7 @@
 
 use crate::cells;
 use crate::check::{Node, immutable};
+use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 use serde_json::Value;
@@ -12,11 +13,13 @@ use trireme_machinery::names;
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "StorageClass", "storageclasses")
+        .returns_deleted()
         .cluster()
         .short(&["sc"])
         .table(TABLE)
         .check(validate)
         .check_update(validate_update)
+        .warn(warnings)
 }
 
 /// What `kubectl get` shows.
@@ -86,4 +89,11 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     immutable(&new, &old, "provisioner", errors);
     immutable(&new, &old, "reclaimPolicy", errors);
     immutable(&new, &old, "volumeBindingMode", errors);
+}
+
+/// Of labels of Nodes that are on their way out.
+fn warnings(class: &Value) -> Vec<String> {
+    let terms = Node::root(class).list("allowedTopologies");
+    let keys = terms.iter().flat_map(|term| term.list("matchLabelExpressions")).map(|expression| expression.get("key"));
+    keys.filter_map(|key| Some(format!("{}: {}", key.path, pod_warnings::old_label(key.text())?))).collect()
 }

@@ -4,6 +4,7 @@ use crate::cells;
 use crate::check::{Node, immutable};
 use crate::core::pod_spec;
 use crate::definition::Definition;
+use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -12,8 +13,9 @@ use trireme_machinery::names;
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "VolumeAttachment", "volumeattachments")
+        .returns_deleted()
         .cluster()
-        .status()
+        .status(Strategy::checked(validate_status).resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
         .check(validate)
@@ -64,4 +66,20 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
     let (new, old) = (Node::root(new), Node::root(old));
     immutable(&new, &old, "spec", errors);
+}
+
+const MAX_METADATA: usize = 256 * 1024;
+const MAX_MESSAGE: usize = 1024;
+
+fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    let status = Node::of(new, "status");
+    let size: usize =
+        status.entries("attachmentMetadata").iter().map(|(key, value)| key.len() + value.text().len()).sum();
+    if size > MAX_METADATA {
+        errors.push(field::too_long(&status.path.child("attachmentMetadata"), MAX_METADATA));
+    }
+    for error in [status.get("attachError"), status.get("detachError")] {
+        error.max_bytes("message", MAX_MESSAGE, errors);
+        error.within("errorCode", 0, i32::MAX.into(), errors);
+    }
 }

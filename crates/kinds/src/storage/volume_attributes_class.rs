@@ -11,6 +11,7 @@ use trireme_machinery::path::Path;
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "VolumeAttributesClass", "volumeattributesclasses")
+        .returns_deleted()
         .cluster()
         .short(&["vac"])
         .table(TABLE)

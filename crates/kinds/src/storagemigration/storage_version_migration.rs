@@ -2,18 +2,24 @@
 
 use serde_json::Value;
 use trireme_machinery::conditions;
+use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::names;
 
 use crate::cells;
+use crate::check::{IMMUTABLE, Node, immutable_whole};
 use crate::definition::Definition;
+use crate::strategy::Strategy;
 use crate::table::{TableColumn, column, field, words};
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
     Definition::new("storagemigration.k8s.io", "v1", "StorageVersionMigration", "storageversionmigrations")
         .cluster()
-        .status()
+        .status(Strategy::checked(validate_status).resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
+        .check(validate)
+        .check_update(validate_update)
 }
 
 /// What `kubectl get` shows.
@@ -34,4 +40,49 @@ fn resource(migration: &Value) -> String {
 fn status(migration: &Value) -> &'static str {
     let states = ["Succeeded", "Failed", "Running"];
     states.into_iter().find(|s| conditions::holds(migration, s)).unwrap_or("Pending")
+}
+
+fn validate(migration: &Value, errors: &mut ErrorList) {
+    let resource = Node::of(migration, "spec").get("resource");
+    resource.required_as("resource", "resource is required to be set", errors);
+    for (key, wrong) in [
+        ("resource", names::is_dns1035_label(resource.str("resource"))),
+        ("group", names::is_dns1123_subdomain(resource.str("group"))),
+    ] {
+        if !resource.is_empty(key) && !wrong.is_empty() {
+            resource.invalid(key, wrong.join(","), errors);
+        }
+    }
+}
+
+fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
+    validate(new, errors);
+    immutable_whole(
+        &Node::root(new),
+        &Node::root(old),
+        "spec",
+        "storagemigration.v1.StorageVersionMigrationSpec",
+        errors,
+    );
+}
+
+/// A migration begins at one version and ends in one way.
+fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
+    let (is, was) = (Node::of(new, "status"), Node::of(old, "status"));
+    let version = is.str("resourceVersion");
+    if version.starts_with('0') || !version.chars().all(|c| c.is_ascii_digit()) {
+        is.invalid("resourceVersion", format!("resource version is not well formed: {version}"), errors);
+    }
+    crate::conditions::validate(&is, errors);
+    if !was.is_empty("resourceVersion") && version != was.str("resourceVersion") {
+        errors.push(field::invalid(&is.path.child("resourceVersion"), version, IMMUTABLE));
+    }
+    if conditions::holds(new, "Succeeded") && conditions::holds(new, "Failed") {
+        is.invalid("conditions", "Both success and failed conditions cannot be true at the same time", errors);
+    }
+    for (ty, called) in [("Succeeded", "Success"), ("Failed", "Failed")] {
+        if conditions::holds(old, ty) && !conditions::holds(new, ty) {
+            is.invalid("conditions", format!("{called} condition cannot be set to false once it is true"), errors);
+        }
+    }
 }

@@ -2,6 +2,7 @@
 //!
 //! What is parsed here is any JSON value; whether it fits a kind is [`crate::schema`]'s business.
 
+pub mod deep;
 pub mod json;
 pub mod protobuf;
 mod resolve;
@@ -22,7 +23,7 @@ pub const MAX_DEPTH: usize = 10_000;
 
 /// How deep a value is kept. No typed kind nests so deep, so what lies deeper is in a field that decoding drops; only
 /// where unknown fields are preserved it would be lost, and such a body must be refused. Everything that walks over a
-/// value may therefore recurse.
+/// value may therefore recurse, on the stack of a service's thread; [`deep`] reads such values.
 pub const KEPT_DEPTH: usize = 1_000;
 
 /// A body, and what is odd about it.

@@ -12,8 +12,10 @@ use crate::go::{json as go_json, quote};
 
 pub use super::yaml_writer::write;
 
-/// How many values aliases may stand for altogether, so that a small body does not unfold without end.
-const MAX_ALIASED: usize = 200_000;
+/// How many bytes the copies for anchors and aliases may take altogether, so that a small body does not unfold without end.
+const MAX_COPIED: usize = 32 << 20;
+/// What a value takes beside its text, roughly.
+const VALUE_BYTES: usize = 64;
 
 /// Reads the first document of a YAML stream.
 pub fn parse(body: &[u8]) -> Result<Parsed, Error> {
@@ -49,15 +51,20 @@ enum Key {
 #[derive(Default)]
 struct Composer {
     stack: Vec<Open>,
-    anchors: HashMap<usize, (Value, (usize, usize))>,
-    aliased: usize,
+    anchors: HashMap<usize, (Value, Extent)>,
+    /// In bytes.
+    copied: usize,
     duplicates: Vec<String>,
     too_deep: bool,
 }
 
 impl Composer {
     fn run(mut self, text: &str) -> Result<Parsed, Error> {
-        let options = Options::default();
+        let mut options = Options::default();
+        // The depth is refused in `open`, in Kubernetes' words.
+        (options.flow_nesting_limit, options.block_nesting_limit) = (2 * MAX_DEPTH, 2 * MAX_DEPTH);
+        options.block_scalar_eof_without_line_feed = true;
+        options.set_emit_comments(false);
         let mut parser = Parser::new_from_str_with_options(text, options);
         let mut root = Value::Null;
         while let Some(next) = parser.next_event() {
@@ -141,8 +148,9 @@ impl Composer {
     /// A value is complete: it goes into what is open, or is the document.
     fn finish(&mut self, value: Value, anchor: usize, line: usize) -> Result<Option<Value>, Error> {
         if anchor != 0 {
-            let size = size(&value);
-            self.anchors.insert(anchor, (value.clone(), size));
+            let extent = Extent::of(&value);
+            charge(&mut self.copied, extent)?;
+            self.anchors.insert(anchor, (value.clone(), extent));
         }
         match self.stack.last_mut().map(|open| &mut open.at) {
             None => return Ok(Some(value)),
@@ -162,19 +170,24 @@ impl Composer {
     }
 
     fn aliased(&mut self, id: usize) -> Result<Value, Error> {
-        let Some((value, (size, depth))) = self.anchors.get(&id) else {
+        let Some((value, extent)) = self.anchors.get(&id) else {
             return Err(Error::Yaml("yaml: anchor value contains itself".to_owned()));
         };
-        self.aliased += size;
-        if self.stack.len() + depth > KEPT_DEPTH {
-            self.too_deep = true;
-            return Ok(Value::Null);
+        if self.stack.len() + extent.depth > KEPT_DEPTH {
+            return Err(Error::Yaml(format!("yaml: exceeded max depth of {KEPT_DEPTH}")));
         }
-        if self.aliased > MAX_ALIASED {
-            return Err(Error::Yaml("yaml: document contains excessive aliasing".to_owned()));
-        }
+        charge(&mut self.copied, *extent)?;
         Ok(value.clone())
     }
+}
+
+/// Counts a copy that is about to be made.
+fn charge(copied: &mut usize, extent: Extent) -> Result<(), Error> {
+    *copied += extent.bytes;
+    if *copied > MAX_COPIED {
+        return Err(Error::Yaml("yaml: document contains excessive aliasing".to_owned()));
+    }
+    Ok(())
 }
 
 fn merge(merged: &mut Vec<Map<String, Value>>, value: Value) -> Result<(), Error> {
@@ -194,20 +207,32 @@ fn merge(merged: &mut Vec<Map<String, Value>>, value: Value) -> Result<(), Error
     Ok(())
 }
 
-/// How many values a value holds, and how deep it is.
-fn size(value: &Value) -> (usize, usize) {
-    let (mut count, mut depth) = (0, 0);
-    let mut todo = vec![(value, 0)];
-    while let Some((value, at)) = todo.pop() {
-        count += 1;
-        depth = depth.max(at);
-        match value {
-            Value::Array(list) => todo.extend(list.iter().map(|value| (value, at + 1))),
-            Value::Object(map) => todo.extend(map.values().map(|value| (value, at + 1))),
-            _ => {}
+/// How much memory a value takes, and how deep it is.
+#[derive(Clone, Copy, Default)]
+struct Extent {
+    bytes: usize,
+    depth: usize,
+}
+
+impl Extent {
+    fn of(value: &Value) -> Self {
+        let mut extent = Self::default();
+        let mut left = vec![(value, 0)];
+        while let Some((value, at)) = left.pop() {
+            extent.bytes += VALUE_BYTES;
+            extent.depth = extent.depth.max(at);
+            match value {
+                Value::String(text) => extent.bytes += text.len(),
+                Value::Array(list) => left.extend(list.iter().map(|value| (value, at + 1))),
+                Value::Object(map) => {
+                    extent.bytes += map.keys().map(|key| VALUE_BYTES + key.len()).sum::<usize>();
+                    left.extend(map.values().map(|value| (value, at + 1)));
+                }
+                _ => {}
+            }
         }
+        extent
     }
-    (count, depth)
 }
 
 fn key_name(value: &Value) -> Result<String, Error> {
@@ -361,5 +386,30 @@ mod tests {
             "multi": {"deep": {"deeper": [{"a": 1, "b": [{"c": 2}]}]}}});
         let text = write(&object);
         assert_eq!(value(&text), object, "{text}");
+    }
+
+    #[test]
+    fn copies_count_by_their_bytes() {
+        let long = "x".repeat(1 << 20);
+        let aliases = format!("a: &a {long}\nb: [{}]", ["*a"; 40].join(", "));
+        let anchors = format!("a: {}{long}{}", "&a [".repeat(40), "]".repeat(40));
+        for bomb in [aliases, anchors] {
+            assert_eq!(error(&bomb), "yaml: document contains excessive aliasing");
+        }
+    }
+
+    #[test]
+    fn it_nests_as_deep_as_json_does() {
+        let lists = |depth: usize, inner: &str| format!("{}{inner}{}", "[".repeat(depth), "]".repeat(depth));
+        assert_eq!(value(&lists(300, "1")).to_string(), lists(300, "1"));
+        assert_eq!(error(&lists(MAX_DEPTH + 1, "1")), "yaml: exceeded max depth of 10000");
+        let doubled = format!("a: &a {}\nb: {}", lists(600, "1"), lists(600, "*a"));
+        assert!(error(&doubled).contains("exceeded max depth"));
+    }
+
+    /// As libyaml, of which Kubernetes' reader is a port.
+    #[test]
+    fn a_block_that_ends_the_body_gets_no_line_break_added() {
+        assert_eq!(value("a: |\n  text"), json!({"a": "text"}));
     }
 }

@@ -6,49 +6,47 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::check::has_names;
-use super::compare::compare;
 use super::managers::{self, Manager, UPDATE};
 use super::set::{Element, Set};
-use super::typed::Typed;
-use crate::schema::{Schema, TypeId};
+use super::versions::{Effects, InUse, Version, Versions};
 use crate::{meta, time};
 
 /// Who makes a create, update, patch or apply, and on what.
 #[derive(Debug, Clone, Copy)]
 pub struct Author<'a> {
-    /// The types.
-    pub schema: &'a Schema,
-    /// The type of the object.
-    pub ty: TypeId,
-    /// The `apiVersion` that the request was made in.
-    pub api_version: &'a str,
+    /// The version that the request was made in.
+    pub version: &'a Version,
     /// Who made it.
     pub manager: &'a str,
     /// The subresource it was made on; empty for the object itself.
     pub subresource: &'a str,
-    /// What a request on this (sub)resource does not change, whatever it says.
-    pub ignored: &'a Set,
-    /// The time of the request; None where none is to be noted.
-    pub now: Option<Timestamp>,
+    /// The time of the request.
+    pub now: Timestamp,
 }
 
 // === impl Author ===
 
 impl Author<'_> {
     /// Writes the managers of `new` into it. `old` is the object before; of a create, an empty one.
-    pub fn update(&self, old: &Value, new: &mut Value) {
-        let brought = managers::take(new);
-        if !has_names(self.root(), old) || !has_names(self.root(), new) {
-            return managers::write(new, Vec::new());
+    ///
+    /// An update never fails for its managers: where they can't be found, they stay those of `old`.
+    pub async fn update(&self, versions: &impl Versions, old: &Value, new: &mut Value) {
+        let mut managers = self.managers_before(old, managers::take(new));
+        // Nobody began to keep book of this object, so nobody goes on.
+        if managers.is_empty() && !meta::uid(old).is_empty() {
+            return;
         }
-        let create = meta::uid(old).is_empty();
-        let before = self.managers_before(old, brought);
-        let after = match before {
-            // Nobody began to keep book of this object, so nobody goes on.
-            before if before.is_empty() && !create => before,
-            before => self.updated(old, new, before),
-        };
-        managers::write(new, after);
+        let versions = InUse::reconcile(self.version, versions, &mut managers);
+        if has_names(self.version.root(), old)
+            && has_names(self.version.root(), new)
+            && let Ok(effects) = versions.effects(old, new).await
+        {
+            self.take_over(effects, &mut managers);
+            managers::cap(&mut managers);
+        } else {
+            managers = managers::of(old);
+        }
+        managers::write(new, managers);
     }
 
     /// Those that the request brought, else those of the object. One empty entry takes all away.
@@ -63,54 +61,36 @@ impl Author<'_> {
         }
         // Mostly the request brings those of the object, and then nothing has to be copied.
         let read = if is_asked || brought.as_slice() == noted { managers::read(brought) } else { None };
-        read.or_else(|| managers::read(noted.to_vec())).unwrap_or_default()
+        read.unwrap_or_else(|| managers::of(old))
     }
 
-    /// The managers after an update that made `new` of `old`.
-    pub(super) fn updated(&self, old: &Value, new: &Value, mut managers: Vec<Manager>) -> Vec<Manager> {
-        let comparison = compare(self.root(), old, new, [&SYSTEM_FIELDS, self.ignored]);
-        let mut taken = comparison.added;
-        taken.add(comparison.modified);
-        let own = managers.iter().position(|manager| self.is(manager, UPDATE) && self.shares_paths_of(manager));
+    /// Makes what an update changed the author's, and nobody else's.
+    fn take_over(&self, effects: Effects<'_>, managers: &mut Vec<Manager>) {
+        let is_own = |manager: &Manager| self.is(manager, UPDATE) && manager.api_version == self.version.api_version;
+        let own = managers.iter().position(is_own);
         for (index, manager) in managers.iter_mut().enumerate() {
-            if !self.shares_paths_of(manager) {
-                continue;
-            }
+            let effect = effects.on(manager);
             // The author gets what it takes: whoever writes the same fields again has the same ones, and a new time.
             if own != Some(index) {
-                manager.fields.remove(&taken);
+                manager.fields.remove(&effect.taken);
             }
-            manager.fields.remove(&comparison.removed);
+            manager.fields.remove(&effect.removed);
         }
-        if !taken.is_empty() {
-            let now = self.time();
-            match own.and_then(|own| managers.get_mut(own)) {
-                Some(own) => {
-                    own.fields.add(taken);
-                    own.time = now;
-                }
-                None => managers.push(self.manager(UPDATE, now, taken)),
+        let taken = effects.own.taken;
+        if taken.is_empty() {
+            return;
+        }
+        match own.and_then(|own| managers.get_mut(own)) {
+            Some(own) => {
+                own.fields.add(taken);
+                own.time = self.time();
             }
+            None => managers.push(self.manager(UPDATE, self.time(), taken)),
         }
-        managers::settle(managers)
     }
 
     pub(super) fn time(&self) -> String {
-        self.now.map(time::format).unwrap_or_default()
-    }
-
-    pub(super) fn root(&self) -> Typed<'_> {
-        Typed::new(self.schema, self.ty)
-    }
-
-    /// What of a set can have an owner.
-    pub(super) fn ownable(&self, fields: &Set) -> Set {
-        fields.without_trees(&SYSTEM_FIELDS).without_trees(self.ignored)
-    }
-
-    /// Managers of other versions keep what they have: their paths may be others.
-    pub(super) fn shares_paths_of(&self, manager: &Manager) -> bool {
-        manager.api_version == self.api_version
+        time::format(self.now)
     }
 
     /// Whether it is the author's entry for an operation, in whatever version.
@@ -122,7 +102,7 @@ impl Author<'_> {
         Manager {
             name: self.manager.to_owned(),
             operation: operation.to_owned(),
-            api_version: self.api_version.to_owned(),
+            api_version: self.version.api_version.clone(),
             subresource: self.subresource.to_owned(),
             time,
             fields: fields.into(),

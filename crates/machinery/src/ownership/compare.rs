@@ -61,6 +61,8 @@ impl Comparison {
     }
 
     fn fields(&mut self, ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>, ignored: Ignored<'_>) -> bool {
+        // Where any value may stand, a map and something else take each other's place.
+        let is_replaced = old.into_iter().chain(new).any(|side| !side.is_object() && !side.is_null());
         let empty = Map::new();
         let (old, new) = (old.and_then(Value::as_object), new.and_then(Value::as_object));
         let (old, new) = (old.unwrap_or(&empty), new.unwrap_or(&empty));
@@ -74,7 +76,7 @@ impl Comparison {
                 self.visit(Element::field(name), child, before, after, ignored);
             }
         }
-        false
+        is_replaced
     }
 
     fn items(&mut self, list: Items<'_>, old: Option<&Value>, new: Option<&Value>, ignored: Ignored<'_>) -> bool {

@@ -27,37 +27,28 @@ pub(super) struct Manager {
     pub(super) fields: Owned,
 }
 
-/// Brings a list into the form in which it is stored.
-pub(super) fn settle(mut managers: Vec<Manager>) -> Vec<Manager> {
+/// Folds the oldest managers that update into one for each version, until they are few enough.
+pub(super) fn cap(managers: &mut Vec<Manager>) {
     managers.retain(|manager| !manager.fields.is_empty());
-    cap(&mut managers);
-    sort(&mut managers);
-    managers
-}
-
-/// The oldest managers that update become one.
-fn cap(managers: &mut Vec<Manager>) {
-    let mut updaters: Vec<usize> = (0..managers.len()).filter(|i| managers[*i].operation == UPDATE).collect();
-    if updaters.len() <= MAX_UPDATERS {
+    let mut excess = managers.iter().filter(|manager| manager.operation == UPDATE).count().saturating_sub(MAX_UPDATERS);
+    if excess == 0 {
         return;
     }
-    updaters.sort_by(|a, b| managers[*a].time.cmp(&managers[*b].time));
-    let folded = updaters.len() - MAX_UPDATERS + 1;
-    let mut old: Vec<usize> = updaters.into_iter().take(folded).collect();
-    old.sort_unstable_by(|a, b| b.cmp(a));
-    let mut ancient: Option<Manager> = None;
-    for index in old {
-        let manager = managers.remove(index);
-        ancient = Some(match ancient {
-            None => Manager { name: ANCIENT.to_owned(), subresource: String::new(), ..manager },
-            Some(mut ancient) => {
-                ancient.fields.add(manager.fields.into_set());
-                ancient.time = ancient.time.max(manager.time);
-                ancient
-            }
-        });
+    sort(managers);
+    managers.sort_by_key(|manager| manager.name != ANCIENT);
+    for manager in std::mem::take(managers) {
+        let is_older = |older: &Manager| older.operation == UPDATE && older.api_version == manager.api_version;
+        let folds = excess > 0 && manager.operation == UPDATE;
+        let Some(at) = folds.then(|| managers.iter().position(is_older)).flatten() else {
+            managers.push(manager);
+            continue;
+        };
+        let ancient = &mut managers[at];
+        (ancient.name, ancient.subresource) = (ANCIENT.to_owned(), String::new());
+        ancient.fields.add(manager.fields.into_set());
+        ancient.time = manager.time.max(std::mem::take(&mut ancient.time));
+        excess -= 1;
     }
-    managers.extend(ancient);
 }
 
 /// Those that apply come first, then the older, then by name.
@@ -72,6 +63,11 @@ fn sort(managers: &mut [Manager]) {
 pub(super) fn read(entries: Vec<Value>) -> Option<Vec<Manager>> {
     let fits = entries.iter().enumerate().all(|(index, entry)| check(index, entry).is_ok());
     if fits { entries.into_iter().map(Manager::read).collect() } else { None }
+}
+
+/// Those of an object; none if it lists something else.
+pub(super) fn of(object: &Value) -> Vec<Manager> {
+    read(meta::managed_fields(object).to_vec()).unwrap_or_default()
 }
 
 /// Why `managedFields` are no list of managers, in upstream's words.
@@ -109,8 +105,10 @@ pub(super) fn take(object: &mut Value) -> Vec<Value> {
     }
 }
 
-/// Puts them into an object's metadata.
-pub(super) fn write(object: &mut Value, managers: Vec<Manager>) {
+/// Puts those that own something into an object's metadata, in their order.
+pub(super) fn write(object: &mut Value, mut managers: Vec<Manager>) {
+    managers.retain(|manager| !manager.fields.is_empty());
+    sort(&mut managers);
     let entries: Vec<Value> = managers.into_iter().map(Manager::entry).collect();
     let metadata = tree::ensure_map(object, &["metadata"]);
     if entries.is_empty() {

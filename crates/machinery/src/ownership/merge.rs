@@ -58,8 +58,8 @@ pub(super) fn group<'v>(items: &'v [Value], list: Items<'_>) -> BTreeMap<Element
 pub(super) fn merge(ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
     match ty.form() {
         Form::Whole => new.or(old).cloned(),
-        // What is no map takes the place of one.
-        Form::Fields if new.is_some_and(|new| !new.is_object()) => new.cloned(),
+        // What is no map takes the place of one; but null, like an empty map, says nothing of what is in it.
+        Form::Fields if new.is_some_and(|new| !new.is_object() && !new.is_null()) => new.cloned(),
         Form::Fields => merge_fields(ty, old, new),
         Form::Items(list) => merge_items(list, old, new),
     }

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 
 use serde_json::{Map, Value};
 
-use super::fields_v1;
 use super::set::Set;
+use super::typed::Typed;
+use super::{fields_v1, reconcile};
 
 /// The fields of a manager.
 #[derive(Debug, Clone, Default)]
@@ -73,6 +74,13 @@ impl Owned {
     /// The fields that are in both.
     pub(super) fn intersection(&self, other: &Set) -> Set {
         if self.meets(other) { self.set().intersection(other) } else { Set::default() }
+    }
+
+    /// Fits the fields to the type as it is now.
+    pub(super) fn reconcile(&mut self, ty: Typed<'_>) {
+        if self.set.is_some() || reconcile::is_outdated(ty, &self.printed) {
+            reconcile::reconcile(ty, self.open());
+        }
     }
 
     fn meets(&self, other: &Set) -> bool {

@@ -60,6 +60,11 @@ impl<'a> Typed<'a> {
         }
     }
 
+    /// Whether it is a list, map or object that is owned as a whole.
+    pub(super) fn is_atomic(self) -> bool {
+        matches!((self.form(), self.shape()), (Form::Whole, Shape::List { .. } | Shape::Map { .. } | Shape::Object(_)))
+    }
+
     /// The type of what lies under a name: a field of an object, or a value of a map.
     pub(super) fn child(self, name: &str) -> Option<Self> {
         match self.shape() {

@@ -7,6 +7,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 use trireme_machinery::{field, meta};
 use x509_parser::certification_request::X509CertificationRequest;
+use x509_parser::oid_registry::{OID_X509_ORGANIZATION_NAME, Oid};
 use x509_parser::prelude::FromDer;
 
 use super::{Attributes, Operation, Plugin};
@@ -32,7 +33,8 @@ async fn may(authorizer: &Authorizer, context: &Context, verb: &str, signer: &st
     false
 }
 
-fn signer(request: &Value) -> &str {
+/// The signer that a request or a bundle names.
+pub(super) fn signer(request: &Value) -> &str {
     request["spec"]["signerName"].as_str().unwrap_or_default()
 }
 
@@ -170,7 +172,7 @@ impl Plugin for CertificateSubjectRestriction {
         if signer(request) != CLIENT_SIGNER {
             return Ok(());
         }
-        let organizations = organizations(request["spec"]["request"].as_str().unwrap_or_default());
+        let organizations = subject(request, &OID_X509_ORGANIZATION_NAME);
         let organizations = organizations.map_err(|why| attributes.forbidden(format!("failed to parse CSR: {why}")))?;
         if organizations.iter().any(|organization| organization == MASTERS) {
             let name = meta::name(request);
@@ -183,13 +185,14 @@ impl Plugin for CertificateSubjectRestriction {
     }
 }
 
-/// The organizations in the subject of a request (base64 of PEM). One that cannot be read could be any.
-fn organizations(request: &str) -> Result<Vec<String>, String> {
+/// The values of an attribute in the subject that a CertificateSigningRequest asks for. One that cannot be read could be any.
+pub(super) fn subject(request: &Value, attribute: &Oid<'static>) -> Result<Vec<String>, String> {
+    let request = request["spec"]["request"].as_str().unwrap_or_default();
     let pem = base64::engine::general_purpose::STANDARD.decode(request).map_err(|e| e.to_string())?;
     let (_, pem) = x509_parser::pem::parse_x509_pem(&pem).map_err(|e| e.to_string())?;
     let (_, parsed) = X509CertificationRequest::from_der(&pem.contents).map_err(|e| e.to_string())?;
     let subject = &parsed.certification_request_info.subject;
-    let read = subject.iter_organization().map(|o| o.as_str().map(str::to_owned));
+    let read = subject.iter_by_oid(attribute).map(|value| value.as_str().map(str::to_owned));
     read.collect::<Result<_, _>>().map_err(|e| e.to_string())
 }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::Value;
 use trireme_kinds::Kind;
-use trireme_machinery::meta;
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::resources::{self, Resources};
 use trireme_machinery::status::Status;
+use trireme_machinery::{field, meta};
 
 use super::limits::Limits;
 use super::pod::{items, text};
@@ -73,10 +73,8 @@ impl Plugin for LimitRanger {
             } else {
                 check_claim(&range, &attributes.object()["spec"])
             };
-            match errors.as_slice() {
-                [] => {}
-                [only] => return Err(attributes.forbidden(only)),
-                several => return Err(attributes.forbidden(format!("[{}]", several.join(", ")))),
+            if !errors.is_empty() {
+                return Err(attributes.forbidden(field::aggregate(&errors)));
             }
         }
         Ok(())
@@ -138,12 +136,13 @@ fn check_pod(range: &Value, spec: &Value) -> Vec<String> {
             limits: resources::read(&container["resources"]["limits"]),
         })
         .collect();
-    for limit in limits(range, "Container") {
-        containers.iter().for_each(|asked| check_all("Container", limit, asked, &mut errors));
-    }
-    for limit in limits(range, "Pod") {
-        let asked = Asked { requests: resources::of_pod(spec, "requests"), limits: resources::of_pod(spec, "limits") };
-        check_all("Pod", limit, &asked, &mut errors);
+    let pod = Asked { requests: resources::of_pod(spec, "requests"), limits: resources::of_pod(spec, "limits") };
+    for limit in items(&range["spec"]["limits"]) {
+        match text(limit, "type") {
+            "Container" => containers.iter().for_each(|asked| check_all("Container", limit, asked, &mut errors)),
+            "Pod" => check_all("Pod", limit, &pod, &mut errors),
+            _ => {}
+        }
     }
     errors
 }
@@ -202,7 +201,9 @@ fn above(of: &str, resource: &str, bound: &Quantity, asked: &Asked) -> Option<St
 
 fn ratio(of: &str, resource: &str, bound: &Quantity, asked: &Asked) -> Option<String> {
     let start = format!("{resource} max limit to request ratio per {of} is {bound}");
-    let set = |resources: &Resources| resources.get(resource).filter(|amount| !amount.is_zero()).map(Quantity::as_f64);
+    // In whole thousandths, which floats hold exactly: 2.1 / 0.7 would be more than 3.
+    let milli = |amount: &Quantity| (amount.as_f64() * 1000.0).round().max(1.0);
+    let set = |resources: &Resources| resources.get(resource).filter(|amount| !amount.is_zero()).map(milli);
     let Some(request) = set(&asked.requests) else {
         return Some(format!("{start}, but no request is specified or request is 0"));
     };
@@ -210,7 +211,7 @@ fn ratio(of: &str, resource: &str, bound: &Quantity, asked: &Asked) -> Option<St
         return Some(format!("{start}, but no limit is specified or limit is 0"));
     };
     let ratio = limit / request;
-    (ratio > bound.as_f64()).then(|| format!("{start}, but provided ratio is {ratio:.6}"))
+    (ratio * 1000.0 > milli(bound)).then(|| format!("{start}, but provided ratio is {ratio:.6}"))
 }
 
 #[cfg(test)]
@@ -268,5 +269,15 @@ mod tests {
             meta::annotation(&pod, ANNOTATION),
             Some("LimitRanger plugin set: cpu request for container c; cpu limit for container c")
         );
+    }
+
+    #[test]
+    fn a_ratio_may_be_reached() {
+        let times = range(json!({"type": "Container", "maxLimitRequestRatio": {"cpu": "3"}}));
+        for request in 1..1000 {
+            let cpu = |milli: u32| json!({"cpu": format!("{milli}m")});
+            let errors = check_pod(&times, &json!({"containers": [container(cpu(request), cpu(3 * request))]}));
+            assert!(errors.is_empty(), "{errors:?}");
+        }
     }
 }

@@ -57,6 +57,8 @@ pub(crate) mod matching;
 pub(crate) mod namespace;
 pub(crate) mod node_audiences;
 pub(crate) mod node_certificates;
+mod node_labels;
+mod node_mirror;
 pub(crate) mod node_restriction;
 pub(crate) mod node_selector;
 pub(crate) mod node_taint;

@@ -61,7 +61,7 @@ impl Plugin for NamespaceLifecycle {
             }
             return Ok(());
         }
-        let review = attributes.kind.plural == "localsubjectaccessreviews";
+        let review = attributes.is("authorization.k8s.io", "localsubjectaccessreviews");
         if attributes.namespace.is_empty() || attributes.operation != Operation::Create || review {
             return Ok(());
         }

@@ -1,6 +1,5 @@
 //! NodeRestriction: a kubelet writes about its own Node, its own Lease and the pods bound to it, and about nothing else.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -9,13 +8,27 @@ use trireme_kinds::Kind;
 use trireme_machinery::go::quote;
 use trireme_machinery::meta;
 use trireme_machinery::status::Status;
+use x509_parser::oid_registry::OID_X509_COMMON_NAME;
 
+use super::certificates::{signer, subject};
 use super::node_audiences::Audiences;
 use super::node_certificates::PodCertificates;
-use super::pod::{self, items, text};
+use super::node_labels::forbidden_labels;
+use super::node_mirror::references;
+use super::pod::{self, text};
 use super::{Attributes, Operation, Plugin};
 use crate::auth::node::LEASE_NAMESPACE;
 use crate::contract::Objects;
+use crate::contract::user::NODE_PREFIX;
+
+/// The fields of a Pod's status that name claims, which the node may then read; and upstream's words for them.
+const CLAIM_STATUSES: [(&str, &str); 3] = [
+    ("resourceClaimStatuses", "resource claim statues"),
+    ("extendedResourceClaimStatus", "extended resource claim status"),
+    ("nodeAllocatableResourceClaimStatuses", "node allocatable resource claim statuses"),
+];
+/// The signers of the certificates that kubelets show.
+const KUBELET_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
 
 /// The plugin.
 pub(crate) struct NodeRestriction {
@@ -48,12 +61,9 @@ impl NodeRestriction {
         let me = quote(node);
         match (a.subresource, a.operation) {
             ("", Operation::Create) => self.mirror_pod(node, a),
-            ("", Operation::Delete) => {
-                let pod = self.pod(a.namespace, a.name)?;
-                own(&pod, node, || {
-                    a.forbidden(format!("node {me} can only delete pods with spec.nodeName set to itself"))
-                })
-            }
+            ("", Operation::Delete) => own(a.old.unwrap_or(&Value::Null), node, || {
+                a.forbidden(format!("node {me} can only delete pods with spec.nodeName set to itself"))
+            }),
             ("", operation) => Err(a.forbidden(format!(
                 "unexpected operation {}, node {me} can only create and delete mirror pods",
                 quote(operation.as_str())
@@ -68,10 +78,10 @@ impl NodeRestriction {
                 if meta::labels(old) != meta::labels(a.object()) {
                     return Err(a.forbidden(format!("node {me} cannot update labels through pod status")));
                 }
-                if old["status"]["resourceClaimStatuses"] != a.object()["status"]["resourceClaimStatuses"] {
-                    return Err(a.forbidden(format!("node {me} cannot update resource claim statues")));
+                match CLAIM_STATUSES.iter().find(|(field, _)| old["status"][field] != a.object()["status"][field]) {
+                    Some((_, what)) => Err(a.forbidden(format!("node {me} cannot update {what}"))),
+                    None => Ok(()),
                 }
-                Ok(())
             }
             ("eviction", Operation::Create) => {
                 let name = if a.name.is_empty() { meta::name(a.object()) } else { a.name };
@@ -123,8 +133,9 @@ impl NodeRestriction {
             return Err(a.forbidden(format!("node {node} UID mismatch: expected {} got {}", owner.uid, known.uid)));
         }
         match references(&pod["spec"]) {
-            Some(what) => Err(a.forbidden(format!("node {me} can not create pods that reference {what}"))),
-            None => Ok(()),
+            Ok(None) => Ok(()),
+            Ok(Some(what)) => Err(a.forbidden(format!("node {me} can not create pods that reference {what}"))),
+            Err(why) => Err(a.forbidden(format!("error checking mirror pod for API references: {why}"))),
         }
     }
 
@@ -175,6 +186,7 @@ impl Plugin for NodeRestriction {
             ("coordination.k8s.io", "leases") => lease(node, a),
             ("storage.k8s.io", "csinodes") => csi_node(node, a),
             ("resource.k8s.io", "resourceslices") => slice(node, a),
+            ("certificates.k8s.io", "certificatesigningrequests") => signing_request(node, a),
             ("certificates.k8s.io", "podcertificaterequests") => self.certificates.check(node, a).await,
             _ => Ok(()),
         }
@@ -185,35 +197,16 @@ fn own(pod: &Value, node: &str, refuse: impl FnOnce() -> Status) -> Result<(), S
     if text(&pod["spec"], "nodeName") == node { Ok(()) } else { Err(refuse()) }
 }
 
-/// What of the API a static pod refers to, which it must not.
-fn references(spec: &Value) -> Option<&'static str> {
-    if !text(spec, "serviceAccountName").is_empty() {
-        return Some("serviceaccounts");
+/// A kubelet asks for no certificate in the name of another.
+fn signing_request(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
+    if a.operation != Operation::Create || !KUBELET_SIGNERS.contains(&signer(a.object())) {
+        return Ok(());
     }
-    if pod::uses_secrets(spec) {
-        return Some("secrets");
-    }
-    let config_maps = pod::containers(spec).any(|(_, container)| {
-        items(&container["env"]).any(|variable| variable["valueFrom"]["configMapKeyRef"].is_object())
-            || items(&container["envFrom"]).any(|source| source["configMapRef"].is_object())
-    });
-    if config_maps || items(&spec["volumes"]).any(|volume| volume["configMap"].is_object()) {
-        return Some("configmaps");
-    }
-    for volume in items(&spec["volumes"]) {
-        for source in items(&volume["projected"]["sources"]) {
-            match () {
-                () if source["serviceAccountToken"].is_object() => return Some("serviceaccounts (via projected)"),
-                () if source["configMap"].is_object() => return Some("configmaps (via projected)"),
-                () if source["clusterTrustBundle"].is_object() => return Some("clustertrustbundles"),
-                () => {}
-            }
-        }
-        if volume["persistentVolumeClaim"].is_object() || volume["ephemeral"].is_object() {
-            return Some("persistentvolumeclaims");
-        }
-    }
-    items(&spec["resourceClaims"]).next().map(|_| "resourceclaims")
+    let names = subject(a.object(), &OID_X509_COMMON_NAME);
+    let names = names.map_err(|why| a.forbidden(format!("unable to parse csr: {why}")))?;
+    let own = format!("{NODE_PREFIX}{node}");
+    // One alone: of several, readers differ on which counts.
+    if names == [own.as_str()] { Ok(()) } else { Err(a.forbidden(format!("can only create a node CSR with CN={own}"))) }
 }
 
 fn own_node(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
@@ -223,8 +216,12 @@ fn own_node(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
         return Err(a.forbidden(format!("node {me} is not allowed to modify node {}", quote(name))));
     }
     let new = a.object();
+    let source = &new["spec"]["configSource"];
     match a.operation {
         Operation::Create => {
+            if !source.is_null() {
+                return Err(a.forbidden(format!("node {me} is not allowed to create pods with a non-nil configSource")));
+            }
             let labels = forbidden_labels(new, &Value::Null);
             if !labels.is_empty() {
                 return Err(a.forbidden(format!("node {me} is not allowed to set the following labels: {labels}")));
@@ -232,6 +229,10 @@ fn own_node(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
         }
         Operation::Update => {
             let old = a.old.unwrap_or(&Value::Null);
+            if !source.is_null() && *source != old["spec"]["configSource"] {
+                let why = format!("node {me} is not allowed to update configSource to a new non-nil configSource");
+                return Err(a.forbidden(why));
+            }
             if old["spec"]["taints"] != new["spec"]["taints"] {
                 return Err(a.forbidden(format!("node {me} is not allowed to modify taints")));
             }
@@ -246,47 +247,6 @@ fn own_node(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
         Operation::Delete | Operation::Connect => {}
     }
     Ok(())
-}
-
-/// Labels of Kubernetes that a kubelet may set on its Node.
-const KUBELET_LABELS: [&str; 11] = [
-    "kubernetes.io/hostname",
-    "topology.kubernetes.io/zone",
-    "topology.kubernetes.io/region",
-    "failure-domain.beta.kubernetes.io/zone",
-    "failure-domain.beta.kubernetes.io/region",
-    "node.kubernetes.io/instance-type",
-    "beta.kubernetes.io/instance-type",
-    "kubernetes.io/os",
-    "beta.kubernetes.io/os",
-    "kubernetes.io/arch",
-    "beta.kubernetes.io/arch",
-];
-const KUBELET_LABEL_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
-
-fn in_domain(namespace: &str, domain: &str) -> bool {
-    namespace.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-}
-
-fn is_forbidden_label(label: &str) -> bool {
-    let namespace = label.split_once('/').map_or("", |(namespace, _)| namespace);
-    if in_domain(namespace, "node-restriction.kubernetes.io") {
-        return true;
-    }
-    let kubernetes = in_domain(namespace, "kubernetes.io") || in_domain(namespace, "k8s.io");
-    let kubelets = KUBELET_LABELS.contains(&label)
-        || label == "node.kubernetes.io/windows-build"
-        || KUBELET_LABEL_DOMAINS.iter().any(|domain| in_domain(namespace, domain));
-    kubernetes && !kubelets
-}
-
-/// The labels that differ and that a kubelet may not touch, joined.
-fn forbidden_labels(new: &Value, old: &Value) -> String {
-    let (new, old) = (meta::labels(new), meta::labels(old));
-    let keys: BTreeSet<&String> = new.into_iter().chain(old).flat_map(|labels| labels.keys()).collect();
-    let changed = keys.into_iter().filter(|key| new.and_then(|l| l.get(*key)) != old.and_then(|l| l.get(*key)));
-    let forbidden: Vec<&str> = changed.map(String::as_str).filter(|key| is_forbidden_label(key)).collect();
-    forbidden.join(", ")
 }
 
 fn claim_status(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
@@ -350,42 +310,4 @@ fn slice(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
         return Ok(());
     }
     Err(a.forbidden(format!("can only {verb} ResourceSlice with the same NodeName as the requesting node")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn labels_of_kubernetes_are_not_the_kubelets() {
-        for allowed in [
-            "kubernetes.io/hostname",
-            "node.kubernetes.io/anything",
-            "example.com/x",
-            "x",
-            "foo.kubelet.kubernetes.io/y",
-        ] {
-            assert!(!is_forbidden_label(allowed), "{allowed}");
-        }
-        for forbidden in [
-            "node-restriction.kubernetes.io/x",
-            "a.node-restriction.kubernetes.io/x",
-            "node-role.kubernetes.io/control-plane",
-        ] {
-            assert!(is_forbidden_label(forbidden), "{forbidden}");
-        }
-        let (old, new) = (
-            json!({"metadata": {"labels": {"kubernetes.io/os": "a"}}}),
-            json!({"metadata": {"labels": {"a.k8s.io/b": "c"}}}),
-        );
-        assert_eq!(forbidden_labels(&new, &old), "a.k8s.io/b");
-    }
-
-    #[test]
-    fn static_pods_refer_to_nothing() {
-        assert_eq!(references(&json!({"containers": [{"name": "c"}]})), None);
-        assert_eq!(references(&json!({"volumes": [{"configMap": {"name": "x"}}]})), Some("configmaps"));
-        assert_eq!(references(&json!({"serviceAccountName": "x"})), Some("serviceaccounts"));
-    }
 }

@@ -6,10 +6,11 @@ use async_trait::async_trait;
 use serde_json::Value;
 use trireme_kinds::Kind;
 use trireme_machinery::go::quote;
+use trireme_machinery::resources;
 use trireme_machinery::status::Status;
-use trireme_machinery::tree;
 
 use super::pod::items;
+use super::toleration_restriction::merge;
 use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
 
@@ -72,7 +73,9 @@ impl Plugin for RuntimeClass {
         match &class["overhead"]["podFixed"] {
             Value::Null if !overhead.is_null() => Err(attributes
                 .forbidden("pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead")),
-            fixed if fixed != overhead => Err(attributes.forbidden(DIFFERENT_OVERHEAD)),
+            fixed if resources::read(fixed) != resources::read(overhead) => {
+                Err(attributes.forbidden(DIFFERENT_OVERHEAD))
+            }
             _ => Ok(()),
         }
     }
@@ -86,7 +89,7 @@ fn set_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
         return Ok(());
     }
     let given = spec["overhead"].as_object().is_some_and(|overhead| !overhead.is_empty());
-    if given && spec["overhead"] != *fixed {
+    if given && resources::read(&spec["overhead"]) != resources::read(fixed) {
         return Err(DIFFERENT_OVERHEAD.to_owned());
     }
     spec["overhead"] = fixed.clone();
@@ -94,7 +97,7 @@ fn set_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
 }
 
 fn set_scheduling(spec: &mut Value, class: &Value) -> Result<(), String> {
-    let scheduling = &class["scheduling"];
+    let Some(scheduling) = class.get("scheduling") else { return Ok(()) };
     for (key, value) in scheduling["nodeSelector"].as_object().into_iter().flatten() {
         if let Some(own) = spec["nodeSelector"].get(key)
             && own != value
@@ -106,10 +109,26 @@ fn set_scheduling(spec: &mut Value, class: &Value) -> Result<(), String> {
         }
         spec["nodeSelector"][key] = value.clone();
     }
-    for toleration in items(&scheduling["tolerations"]) {
-        if !items(&spec["tolerations"]).any(|own| own == toleration) {
-            tree::push(&mut spec["tolerations"], toleration.clone());
-        }
+    let tolerations = merge(&spec["tolerations"], items(&scheduling["tolerations"]).cloned().collect());
+    if !tolerations.is_empty() {
+        spec["tolerations"] = tolerations.into();
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn amounts_and_tolerations_count_by_what_they_mean() {
+        let (any, fixed) = (json!([{"key": "k", "operator": "Exists"}]), json!({"memory": "1Ki"}));
+        let class = json!({"overhead": {"podFixed": fixed}, "scheduling": {"tolerations": any}});
+        let mut spec = json!({"overhead": {"memory": "1024"}, "tolerations": [{"key": "k", "value": "v"}]});
+        set_overhead(&mut spec, &class).unwrap();
+        set_scheduling(&mut spec, &class).unwrap();
+        assert_eq!(spec, json!({"overhead": fixed, "tolerations": any}));
+    }
 }

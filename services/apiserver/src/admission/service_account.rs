@@ -67,11 +67,6 @@ impl ServiceAccount {
             return Err(attributes.forbidden(why));
         }
         let account = self.account(attributes, name).await?;
-        let enforced = meta::annotation(&account, ENFORCE_SECRETS)
-            .is_some_and(|v| matches!(v, "true" | "True" | "TRUE" | "1" | "t" | "T"));
-        if !enforced {
-            return Ok(());
-        }
         limit_secrets(&account, spec, lists).map_err(|why| attributes.forbidden(why))
     }
 }
@@ -83,11 +78,11 @@ impl Plugin for ServiceAccount {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "pods")
-            || attributes.operation != Operation::Create
-            || pod::is_mirror(attributes.object())
-        {
+        if !attributes.is("", "pods") || attributes.operation != Operation::Create {
             return Ok(());
+        }
+        if pod::is_mirror(attributes.object()) {
+            return self.validate(attributes).await;
         }
         let name = match text(&attributes.object()["spec"], "serviceAccountName") {
             "" => DEFAULT.to_owned(),
@@ -104,7 +99,7 @@ impl Plugin for ServiceAccount {
         if items(&spec["imagePullSecrets"]).next().is_none() && items(&account["imagePullSecrets"]).next().is_some() {
             spec["imagePullSecrets"] = account["imagePullSecrets"].clone();
         }
-        Ok(())
+        limit_secrets(&account, spec, &["initContainers", "containers"]).map_err(|why| attributes.forbidden(why))
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
@@ -179,6 +174,9 @@ fn token_source() -> Value {
 
 /// Refuses secrets that the account does not list, where the account asks for that.
 fn limit_secrets(account: &Value, spec: &Value, lists: &[&'static str]) -> Result<(), String> {
+    if !matches!(meta::annotation(account, ENFORCE_SECRETS), Some("true" | "True" | "TRUE" | "1" | "t" | "T")) {
+        return Ok(());
+    }
     let owner = meta::name(account);
     let listed = |list: &str, name: &str| items(&account[list]).any(|secret| secret["name"] == name);
     let full = lists.contains(&"containers");
@@ -249,7 +247,7 @@ mod tests {
 
     #[test]
     fn accounts_may_limit_secrets() {
-        let account = json!({"metadata": {"name": "sa"}, "secrets": [{"name": "good"}]});
+        let account = json!({"metadata": {"name": "sa", "annotations": {ENFORCE_SECRETS: "true"}}, "secrets": [{"name": "good"}]});
         let spec = json!({"containers": [{"name": "c", "envFrom": [{"secretRef": {"name": "bad"}}]}]});
         let why = limit_secrets(&account, &spec, &["initContainers", "containers"]).unwrap_err();
         assert!(why.starts_with("container c with envFrom referencing secret.secretName=\"bad\""), "{why}");

@@ -78,8 +78,13 @@ impl<'a> Toleration<'a> {
 }
 
 /// All of both, without those that another one covers.
-fn merge(own: &Value, more: Vec<Value>) -> Vec<Value> {
+pub(super) fn merge(own: &Value, more: Vec<Value>) -> Vec<Value> {
+    /// Each is compared with each. Where that takes too long all stay, which tolerates the same.
+    const MOST_COMPARED: usize = 500;
     let all: Vec<Value> = items(own).cloned().chain(more).collect();
+    if all.len() > MOST_COMPARED {
+        return all;
+    }
     let mut merged: Vec<Value> = Vec::new();
     for (index, value) in all.iter().enumerate() {
         let this = Toleration::of(value);

@@ -37,7 +37,7 @@ impl Plugin for PodTopologyLabels {
             return Ok(());
         }
         let object = attributes.object();
-        let binding = attributes.is_sub("", "pods", "binding") || attributes.is("", "bindings");
+        let binding = attributes.is_sub("", "pods", "binding");
         let node = if binding && object["target"]["kind"] == "Node" {
             &object["target"]["name"]
         } else if attributes.is("", "pods") {

@@ -23,6 +23,7 @@
 //! | [`rbac`], [`node`], [`webhook`] | the authorizers that do more than say the same always |
 //! | [`policy`] | the default roles and bindings |
 //! | [`escalation`] | nobody grants what they do not hold |
+//! | [`devices`] | who administers devices, allocates them, and speaks for their drivers |
 //! | [`args`], [`build`] | all of it from the flags |
 //! | [`reviews`] | the same questions as API objects |
 
@@ -38,6 +39,7 @@ pub(crate) mod build;
 pub(crate) mod certificate;
 pub(crate) mod chain;
 pub(crate) mod configuration;
+pub(crate) mod devices;
 pub(crate) mod escalation;
 pub(crate) mod front_proxy;
 pub(crate) mod impersonation;

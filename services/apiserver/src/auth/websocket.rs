@@ -9,6 +9,11 @@ use http::header::{HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 /// What the protocol begins with that is none.
 const PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
+/// Whether what is offered as a protocol is a token.
+pub(crate) fn is_token(offer: &str) -> bool {
+    offer.starts_with(PREFIX)
+}
+
 /// The token among the protocols that a client offers; `offered` are the values of the header.
 pub(super) fn token(offered: &[String]) -> Result<Option<String>, &'static str> {
     let protocols = || offered.iter().flat_map(|value| value.split(',')).map(str::trim);
@@ -23,7 +28,7 @@ pub(super) fn token(offered: &[String]) -> Result<Option<String>, &'static str> 
         return Ok(None);
     }
     // The answer has to name one of the protocols, and it is not to be the token.
-    if protocols().all(|protocol| protocol.starts_with(PREFIX)) {
+    if protocols().all(is_token) {
         return Err("missing additional subprotocol");
     }
     Ok(Some(token))
@@ -34,7 +39,7 @@ pub(crate) fn forget_token(headers: &mut HeaderMap) {
     let values = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let offered: Vec<String> =
         values.flat_map(|value| value.split(',')).map(|protocol| protocol.trim().to_owned()).collect();
-    let others: Vec<&str> = offered.iter().map(String::as_str).filter(|offer| !offer.starts_with(PREFIX)).collect();
+    let others: Vec<&str> = offered.iter().map(String::as_str).filter(|offer| !is_token(offer)).collect();
     if others.len() == offered.len() {
         return;
     }

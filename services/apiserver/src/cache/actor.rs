@@ -278,20 +278,17 @@ impl Actor {
     /// Serves what is defined now.
     fn define(&mut self, revision: i64) {
         let Some(definitions) = self.resources.get(definitions::RESOURCE) else { return };
-        let changes = self.definitions.update(definitions.objects());
-        if changes.is_empty() {
-            return;
-        }
+        let Some(changes) = self.definitions.update(definitions.objects()) else { return };
         for (name, slot) in changes {
-            let before = self.resources.remove(&name);
+            // Its watches end without an error, behind the events that they have, as upstream's do.
+            let before = self.resources.remove(&name).map(Resource::unwatched);
             let Some(slot) = slot else {
-                // Who watches it hears that it is over.
-                before.into_iter().for_each(|mut before| before.reset(Vec::new(), Unreadable::new(), revision));
+                // Objects outlive a definition whose finalizer was taken away, and the next one of its name has them.
+                self.resources.extend(before.filter(|before| !before.is_empty()).map(|before| (name, before)));
                 continue;
             };
             let known: Vec<Arc<Stored>> = before.iter().flat_map(Resource::objects).cloned().collect();
             let lost = before.as_ref().map(|before| before.unreadable().clone()).unwrap_or_default();
-            before.into_iter().for_each(|mut before| before.reset(Vec::new(), Unreadable::new(), revision));
             let (mut items, mut unreadable) = (Vec::new(), lost);
             let mut take = |key: &str, read: Result<Stored, String>| match read {
                 Ok(stored) => items.push(Arc::new(stored)),
@@ -335,8 +332,8 @@ impl Actor {
         let codec = &resource.slot.codec;
         let read = self
             .sealing
-            .open(&codec.kind.group_resource(), key, kv.value.clone())
-            .and_then(|value| codec.read(key, &value, kv.mod_revision, read_cause(kv)));
+            .open(&codec.kind.group_resource(), key, &kv.value)
+            .and_then(|opened| codec.read(key, &opened.value, kv.mod_revision, read_cause(kv)));
         if let Err(error) = &read {
             tracing::error!(%error, "a stored value can't be read and is not served");
         }

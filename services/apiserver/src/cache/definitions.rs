@@ -20,6 +20,9 @@ use crate::storage::codec::Codec;
 /// The part of the key that all definitions have.
 pub(super) const RESOURCE: &str = "apiextensions.k8s.io/customresourcedefinitions";
 
+/// A resource that is new or changed, with its slot, or one that is gone.
+type Change = (String, Option<Arc<Slot>>);
+
 /// The cache's part that knows definitions.
 pub(super) struct Definitions {
     builtin: Arc<Registry>,
@@ -37,15 +40,15 @@ pub(super) struct Definitions {
 struct Known {
     revision: i64,
     state: State,
+    terminating: bool,
     defined: Option<Defined>,
 }
 
-/// What of a definition decides about its kinds.
+/// What of a definition decides how its objects are read.
 #[derive(Debug, PartialEq, Eq)]
 struct State {
     uid: Box<str>,
     generation: i64,
-    deleting: bool,
     established: bool,
     names: Value,
 }
@@ -57,7 +60,6 @@ impl State {
         Self {
             uid: meta::uid(definition).into(),
             generation: meta::generation(definition),
-            deleting: meta::is_deleting(definition),
             established: custom::is_established(definition),
             names: definition["status"]["acceptedNames"].clone(),
         }
@@ -97,11 +99,9 @@ impl Definitions {
         self.kinds.clone()
     }
 
-    /// Takes the definitions as they are now. Answers which resources are new or changed, each with its slot, and which are gone.
-    pub(super) fn update<'a>(
-        &mut self,
-        definitions: impl Iterator<Item = &'a Arc<Stored>>,
-    ) -> Vec<(String, Option<Arc<Slot>>)> {
+    /// Takes the definitions as they are now. None: the same kinds are served as before.
+    pub(super) fn update<'a>(&mut self, definitions: impl Iterator<Item = &'a Arc<Stored>>) -> Option<Vec<Change>> {
+        let mut kinds_differ = false;
         let (mut changes, mut before) = (Vec::new(), std::mem::take(&mut self.defined));
         for stored in definitions {
             if let Some(known) = take_if(&mut before, &stored.key, |known| known.revision == stored.revision) {
@@ -110,8 +110,14 @@ impl Definitions {
             }
             let definition = stored.value();
             let (revision, state) = (stored.revision, State::of(&definition));
-            if let Some(known) = take_if(&mut before, &stored.key, |known| known.state == state) {
-                self.defined.insert(stored.key.clone(), Known { revision, ..known });
+            let terminating = meta::is_deleting(&definition);
+            if let Some(mut known) = take_if(&mut before, &stored.key, |known| known.state == state) {
+                // The slot stays, so that watchers see the objects go.
+                if known.terminating != terminating {
+                    known.defined = custom::define(&definition);
+                    kinds_differ = true;
+                }
+                self.defined.insert(stored.key.clone(), Known { revision, terminating, ..known });
                 continue;
             }
             let defined = custom::define(&definition);
@@ -120,7 +126,7 @@ impl Definitions {
                 self.next.insert(defined.stored.storage.clone(), slot.clone());
                 changes.push((defined.stored.storage.clone(), Some(slot)));
             }
-            self.defined.insert(stored.key.clone(), Known { revision, state, defined });
+            self.defined.insert(stored.key.clone(), Known { revision, state, terminating, defined });
         }
         // What is left is gone, or defines something else now.
         for defined in before.into_values().filter_map(|known| known.defined) {
@@ -130,7 +136,7 @@ impl Definitions {
                 changes.push((name.clone(), None));
             }
         }
-        changes
+        (kinds_differ || !changes.is_empty()).then_some(changes)
     }
 
     /// The values below a prefix that waited for their definition.

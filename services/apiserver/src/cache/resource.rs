@@ -188,6 +188,16 @@ impl Resource {
         self.watchers.sweep();
     }
 
+    /// Ends all watches.
+    pub(super) fn unwatched(self) -> Self {
+        Self { watchers: Watchers::default(), ..self }
+    }
+
+    /// Whether the store has nothing of it.
+    pub(super) fn is_empty(&self) -> bool {
+        self.objects().next().is_none() && self.unreadable.is_empty()
+    }
+
     /// The newest versions of all objects.
     pub(super) fn objects(&self) -> impl Iterator<Item = &Arc<Stored>> {
         self.items.range("", "")

@@ -108,10 +108,15 @@ impl RequestInfo {
         }
     }
 
+    /// Whether it is for a Namespace, which counts as lying in itself, and in no other.
+    pub(crate) fn is_own_namespace(&self) -> bool {
+        self.group.is_empty() && self.resource == "namespaces" && self.name == self.namespace
+    }
+
     /// The path this request has at the REST door.
     pub(crate) fn canonical_path(&self) -> String {
         let mut path = gvk::path(&self.group, &self.version);
-        if !self.namespace.is_empty() && self.resource != "namespaces" {
+        if !self.namespace.is_empty() && !self.is_own_namespace() {
             path.push_str("/namespaces/");
             path.push_str(&self.namespace);
         }
@@ -137,6 +142,9 @@ impl RequestInfo {
             shape.name = "{name}".to_owned();
         } else {
             shape.name.clear();
+        }
+        if self.is_own_namespace() {
+            shape.namespace.clear();
         }
         shape.canonical_path()
     }

@@ -64,7 +64,8 @@ impl Request {
     /// request named it.
     pub(crate) fn pinned_name(&self) -> Option<String> {
         let selector = trireme_machinery::fields::Selector::parse(self.param("fieldSelector")?).ok()?;
-        selector.requires_exact("metadata.name").map(str::to_owned)
+        let name = selector.requires_exact("metadata.name")?;
+        trireme_machinery::names::is_path_segment(name).is_empty().then(|| name.to_owned())
     }
 
     /// All values of a query parameter.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
+use trireme_machinery::codec::deep;
 use trireme_machinery::labels;
 use trireme_telemetry::Cause;
 
@@ -58,6 +59,9 @@ pub(crate) struct Stored {
     pub(crate) body: Bytes,
     /// The value as it is stored, if its definition reads it as another: a later definition may read it otherwise again.
     pub(crate) raw: Option<Bytes>,
+    /// Whether it would be sealed with another key now. A plugin's key changes at any time, so only a read of the store says
+    /// this, never the cache.
+    pub(crate) stale: bool,
     /// Where `metadata.managedFields` stand in the body, with the comma before them: at the end of the metadata, and empty
     /// where there are none.
     pub(crate) managers: Range<usize>,
@@ -68,7 +72,7 @@ pub(crate) struct Stored {
 impl Stored {
     /// The object, parsed. It costs a parse: callers that need it again keep it.
     pub(crate) fn value(&self) -> Value {
-        let mut value: Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        let mut value: Value = deep::from_slice(&self.body).unwrap_or_default();
         if let Value::Object(map) = &mut value {
             map.insert("apiVersion".to_owned(), Value::String(self.type_meta.api_version.clone()));
             map.insert("kind".to_owned(), Value::String(self.type_meta.kind.clone()));

@@ -28,7 +28,7 @@ pub(super) fn served(registry: &Registry, remotes: &Remotes) -> Vec<Group> {
         }
     }
     known.sort_by(|(_, a, (_, first)), (_, b, (_, second))| {
-        second.cmp(first).then_with(|| priorities::compare_versions(a, b))
+        second.cmp(first).then_with(|| trireme_kinds::compare_versions(a, b))
     });
     let mut groups: Vec<(i64, Group)> = Vec::new();
     for (name, version, (priority, _)) in known {

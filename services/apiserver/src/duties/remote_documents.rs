@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
+use trireme_machinery::codec::deep;
 use trireme_machinery::status::Status;
 
 use super::{Duty, Surroundings};
@@ -160,7 +161,7 @@ impl Asker {
         let all = self.get(server, root, &[(ACCEPT, AGGREGATED)], PATIENCE[0]).await?;
         let content_type = all.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
         if all.status() == 200 && content_type.contains("as=APIGroupDiscoveryList") && content_type.contains("v=v2") {
-            let list: Value = serde_json::from_slice(all.body()).map_err(|error| error.to_string())?;
+            let list: Value = deep::from_slice(all.body()).map_err(|error| error.to_string())?;
             return Ok(entries::find(&list, &server.group, &server.version));
         }
         let path = server.path();
@@ -168,7 +169,7 @@ impl Asker {
         if list.status() != 200 {
             return Err(format!("failed to download legacy discovery for {path}: {}", list.status()));
         }
-        let list: Value = serde_json::from_slice(list.body()).map_err(|error| error.to_string())?;
+        let list: Value = deep::from_slice(list.body()).map_err(|error| error.to_string())?;
         Ok(json!({"resources": entries::converted(&list)}))
     }
 
@@ -177,7 +178,7 @@ impl Asker {
         if let Ok(index) = self.get(server, "/openapi/v3", &[(ACCEPT, "application/json")], PATIENCE[0]).await
             && !index.status().is_server_error()
         {
-            let index: Value = serde_json::from_slice(index.body()).unwrap_or_default();
+            let index: Value = deep::from_slice(index.body()).unwrap_or_default();
             let key = server.path();
             let url = &index["paths"][key.trim_start_matches('/')]["serverRelativeURL"];
             remote.document = url.as_str().map(str::to_owned);
@@ -195,7 +196,7 @@ impl Asker {
         let etag = answer.headers().get(ETAG).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
         let path = format!("{}/", server.path());
         let read = move || {
-            let document: Value = serde_json::from_slice(answer.body()).ok()?;
+            let document: Value = deep::from_slice(answer.body()).ok()?;
             Some(Arc::new(Specification::new(document, &path)))
         };
         if let Ok(Some(specification)) = tokio::task::spawn_blocking(read).await {

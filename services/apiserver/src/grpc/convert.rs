@@ -56,6 +56,10 @@ impl Caller {
 
     /// The pipeline's request for a message of the door.
     pub(super) fn request(&self, message: api::Request) -> Result<Request, Status> {
+        // No path can say this. In the store's keys it would be another place than the one that is authorized and admitted.
+        if let Some(part) = [&message.namespace, &message.name].into_iter().find(|part| part.contains('/')) {
+            return Err(Status::bad_request(format!("Name parameter invalid: {part:?}: may not contain '/'")));
+        }
         let mut info = RequestInfo::resource(&message.verb, &message.group, &message.version, &message.resource);
         info.namespace = message.namespace;
         info.name = message.name;
@@ -95,7 +99,7 @@ impl Caller {
         } else {
             request.query = query(&options);
         }
-        if info.name.is_empty() && matches!(info.verb.as_str(), "list" | "watch" | "deletecollection") {
+        if info.name.is_empty() && matches!(info.verb.as_str(), "list" | "watch") {
             info.name = request.pinned_name().unwrap_or_default();
         }
         request.info = info;

@@ -4,6 +4,7 @@
 //! its revision and its cause.
 
 mod convert;
+mod selections;
 mod server;
 mod watch;
 

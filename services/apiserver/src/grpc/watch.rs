@@ -1,26 +1,25 @@
 //! Many watches on one stream.
 
-use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as api;
 use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::Request as Ask;
 
 use super::convert::{self, Caller};
+use super::selections::Selections;
 use crate::cache::Change;
 use crate::pipeline::{Answer, Engine, WatchItem, Watcher};
 use crate::storage::read_index::ReadIndex;
 
 /// Events that may wait for the connection.
 const QUEUE: usize = 256;
-/// Questions for progress that may wait.
-const QUESTIONS: usize = 16;
+/// Selections that one stream may have at a time: more than a worker needs for every kind in every shard.
+const MOST_SELECTIONS: usize = 16_384;
 
 pub(super) type Events = mpsc::Receiver<Result<api::WatchEvent, tonic::Status>>;
 type Out = mpsc::Sender<Result<api::WatchEvent, tonic::Status>>;
@@ -29,31 +28,27 @@ type Out = mpsc::Sender<Result<api::WatchEvent, tonic::Status>>;
 pub(super) fn serve(engine: Engine, caller: Caller, mut asks: tonic::Streaming<api::WatchRequest>) -> Events {
     let (out, events) = mpsc::channel(QUEUE);
     tokio::spawn(async move {
-        let mut selections: HashMap<u64, mpsc::Sender<()>> = HashMap::new();
-        let mut running = JoinSet::new();
+        let mut selections = Selections::new(MOST_SELECTIONS);
         loop {
-            tokio::select! {
-                ask = asks.next() => match ask {
-                    Some(Ok(api::WatchRequest { request: Some(ask) })) => match ask {
-                        Ask::Open(open) => {
-                            let (questions, inbox) = mpsc::channel(QUESTIONS);
-                            selections.insert(open.id, questions);
-                            let work = select(engine.clone(), caller.clone(), open.id, open.selection.unwrap_or_default(), inbox, out.clone());
-                            running.spawn(guarded(work, open.id, out.clone()));
-                        }
-                        // Dropping the sender ends the selection.
-                        Ask::Close(close) => drop(selections.remove(&close.id)),
-                        Ask::Progress(progress) => if let Some(questions) = selections.get(&progress.id) {
-                            let _ = questions.send(()).await;
-                        },
-                    },
-                    Some(Ok(_)) => {}
-                    Some(Err(_)) | None => return,
-                },
-                Some(ended) = running.join_next() => if let Ok(id) = ended {
-                    selections.remove(&id);
-                },
+            let message = tokio::select! {
+                message = asks.next() => message,
                 () = out.closed() => return,
+            };
+            let Some(Ok(message)) = message else { return };
+            match message.request {
+                Some(Ask::Open(open)) => {
+                    let (id, selection) = (open.id, open.selection.unwrap_or_default());
+                    let work = |questions| {
+                        let work = select(engine.clone(), caller.clone(), id, selection, questions, out.clone());
+                        guarded(work, id, out.clone())
+                    };
+                    if let Err(refusal) = selections.open(id, work) {
+                        refuse(&out, id, &refusal).await;
+                    }
+                }
+                Some(Ask::Close(close)) => selections.close(close.id),
+                Some(Ask::Progress(progress)) => selections.ask(progress.id).await,
+                None => {}
             }
         }
     });
@@ -61,14 +56,13 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut asks: tonic::Streaming<a
 }
 
 /// A selection that panics ends with an error, like any other: its client would wait for events for ever.
-async fn guarded(work: impl Future<Output = ()>, id: u64, out: Out) -> u64 {
+async fn guarded(work: impl Future<Output = ()>, id: u64, out: Out) {
     if AssertUnwindSafe(work).catch_unwind().await.is_err() {
         // The panic's own message is in the log.
         tracing::error!(id, "a selection of a watch panicked");
         refuse(&out, id, &Status::internal("This watch caused apiserver to panic. Look in the logs for details."))
             .await;
     }
-    id
 }
 
 /// One selection, from its request to its end.
@@ -175,9 +169,7 @@ mod tests {
     #[tokio::test]
     async fn the_client_of_a_selection_that_panics_is_told() {
         let (out, mut events) = mpsc::channel(1);
-        let mut running = JoinSet::new();
-        running.spawn(guarded(async { panic!("of the test") }, 7, out));
-        assert_eq!(running.join_next().await.unwrap().unwrap(), 7);
+        guarded(async { panic!("of the test") }, 7, out).await;
         let event = events.recv().await.unwrap().unwrap();
         assert_eq!((event.id, event.r#type()), (7, Type::Error));
         let status: Status = serde_json::from_slice(&event.object).unwrap();

@@ -11,8 +11,6 @@ pub(crate) struct Bodies {
     pub(crate) token_request: Arc<Kind>,
     /// `policy/v1` Eviction.
     pub(crate) eviction: Arc<Kind>,
-    /// `autoscaling/v1` Scale.
-    pub(crate) scale: Arc<Kind>,
     /// `v1` Binding.
     pub(crate) binding: Arc<Kind>,
 }
@@ -24,7 +22,6 @@ impl Bodies {
         Some(Self {
             token_request: body(registry, "authentication.k8s.io", "authentication", "TokenRequest")?,
             eviction: body(registry, "policy", "policy", "Eviction")?,
-            scale: body(registry, "autoscaling", "autoscaling", "Scale")?,
             binding: registry.by_kind("", "v1", "Binding")?,
         })
     }

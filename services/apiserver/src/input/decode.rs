@@ -6,7 +6,7 @@ use trireme_machinery::codec::{self, Format, Parsed, protobuf};
 use trireme_machinery::gvk::{GroupVersionKind, split_api_version};
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
-use trireme_machinery::{Error, go};
+use trireme_machinery::{Error, go, tree};
 
 use super::options::{Validation, WriteOptions, media_type};
 use super::{text, wording};
@@ -19,10 +19,7 @@ pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 /// Reads the request's body as an object of `kind`: decoded, defaulted, with what is odd about it said as
 /// `fieldValidation` wants it.
 pub fn body(context: &Context, kind: &Kind, request: &Request) -> Result<Value, Status> {
-    let options = match request.info.verb.as_str() {
-        "update" => WriteOptions::read(request, "UpdateOptions")?,
-        _ => WriteOptions::read(request, "CreateOptions")?,
-    };
+    let options = WriteOptions::read(request, "CreateOptions")?;
     object(context, kind, request, options.validation)
 }
 
@@ -35,7 +32,10 @@ pub(crate) fn object(
 ) -> Result<Value, Status> {
     let parsed = parse(kind, request)?;
     check_type(kind, &parsed.value, &request.body)?;
-    let Parsed { value, duplicates, too_deep } = parsed;
+    let Parsed { mut value, duplicates, too_deep } = parsed;
+    if request.info.verb == "update" {
+        keep_reset(kind, &mut value);
+    }
     let empties = Empties::of(kind, &value);
     let (mut value, unknown) = decode(kind, value, validation.strictness())?;
     if too_deep && is_cut_off(&value) {
@@ -59,6 +59,16 @@ pub(crate) fn object(
     Ok(value)
 }
 
+/// `managedFields: []` takes all managers from a built-in object, as `[{}]` does. Only the latter outlasts decoding.
+pub(crate) fn keep_reset(kind: &Kind, sent: &mut Value) {
+    if kind.custom.is_none()
+        && let Some(Value::Array(managers)) = tree::get_mut(sent, &["metadata", "managedFields"])
+        && managers.is_empty()
+    {
+        managers.push(Value::Object(serde_json::Map::new()));
+    }
+}
+
 /// Sets the defaults of the request's decoded object. They see what was sent empty, and so will the kind's rules.
 pub(crate) fn complete(context: &Context, kind: &Kind, value: &mut Value, empties: Empties) {
     empties.put_back(value);
@@ -68,6 +78,11 @@ pub(crate) fn complete(context: &Context, kind: &Kind, value: &mut Value, emptie
 
 /// What upstream says of a body that nests deeper than it reads.
 pub(crate) const TOO_DEEP: &str = "invalid character '{' exceeded max depth";
+
+/// 400: an object would nest deeper than it can be kept.
+pub(crate) fn too_deep() -> Status {
+    Status::bad_request(format!("the object exceeded max depth of {}", codec::KEPT_DEPTH))
+}
 
 /// Whether something of a body was cut off that decoding kept: only where fields are free does anything nest so deep, and
 /// there it would be lost.

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use trireme_kinds::Kind;
+use trireme_machinery::codec::deep;
 use trireme_machinery::field;
 use trireme_machinery::path::Path;
 
@@ -29,7 +30,7 @@ pub(crate) fn of(kind: &Kind, json: &[u8]) -> Option<String> {
     if !minds(kind) {
         return None;
     }
-    let revision: Revision<'_> = serde_json::from_slice(json).ok()?;
+    let revision: Revision<'_> = deep::from_slice(json).ok()?;
     Some(revision.data.get().replace(['\r', '\n'], " "))
 }
 
@@ -61,7 +62,7 @@ pub(crate) fn changed(context: &Context, kind: &Kind, new: &Value, stored: &Stor
 }
 
 fn says(text: &str, data: &Value) -> bool {
-    serde_json::from_str::<Value>(text).is_ok_and(|said| said == *data)
+    deep::from_slice::<Value>(text.as_bytes()).is_ok_and(|said| said == *data)
 }
 
 /// Whether there are blanks in a JSON text that mean nothing.

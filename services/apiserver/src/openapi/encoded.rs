@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
+use trireme_machinery::codec::deep;
 
 /// Encoded values by their key.
 #[derive(Debug, Default, Serialize)]
@@ -34,7 +35,7 @@ impl Encoded {
     pub(super) fn each(&self, mut part: impl FnMut(&str, Value)) {
         for (key, text) in &self.0 {
             // What was a value is one again.
-            if let Ok(value) = serde_json::from_str(text.get()) {
+            if let Ok(value) = deep::from_slice(text.get().as_bytes()) {
                 part(key, value);
             }
         }

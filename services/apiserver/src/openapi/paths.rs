@@ -12,7 +12,6 @@ use super::operation::{self, FORMS, OK, Operation};
 use super::schemas::{Dialect, META, STATUS, Schemas, names_of};
 use super::{JSON, names};
 use crate::describe::describe;
-use crate::pipeline::answers_with_object;
 
 const MADE: &[(&str, &str)] = &[("200", "OK"), ("201", "Created"), ("202", "Accepted")];
 const PUT: &[(&str, &str)] = &[("200", "OK"), ("201", "Created")];
@@ -281,7 +280,7 @@ impl<'a, 'b> Maker<'a, 'b> {
             let delete = Operation {
                 parameters: self.with(&self.whose(kind.namespaced, Some(name)), &self.queries.deletes),
                 body: Some(self.schemas.refer(DELETES)),
-                answer: if answers_with_object(kind) { own.clone() } else { self.schemas.refer(STATUS) },
+                answer: if kind.rules.returns_deleted { own.clone() } else { self.schemas.refer(STATUS) },
                 codes: DELETED,
                 ..self.operation(
                     "delete",

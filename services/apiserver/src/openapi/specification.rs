@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
+use trireme_machinery::codec::deep;
 
 use super::converted;
 use super::encoded::Encoded;
@@ -48,7 +49,7 @@ impl Specification {
 
     /// What was a document is one again.
     fn document(&self) -> Value {
-        serde_json::from_slice(&self.kept.bytes()).unwrap_or_default()
+        deep::from_slice(&self.kept.bytes()).unwrap_or_default()
     }
 
     /// Whether it says the same.

@@ -10,8 +10,8 @@ use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::schema::zero;
 use trireme_machinery::status::Status;
 
-use super::engine::Target;
-use super::ownership;
+use super::engine::{Engine, Target};
+use super::ownership::FieldManager;
 use super::update::Change;
 use crate::contract::{Context, Request};
 use crate::input::decode;
@@ -22,6 +22,7 @@ pub(crate) const FORM: &str = "application/apply-patch+yaml";
 
 /// The configuration that a request applies.
 pub(crate) struct Configuration<'a> {
+    engine: &'a Engine,
     context: &'a Context,
     target: &'a Target,
     subresource: &'a str,
@@ -35,12 +36,20 @@ pub(crate) struct Configuration<'a> {
 
 impl<'a> Configuration<'a> {
     /// Reads the configuration in a request's body.
-    pub(crate) fn read(context: &'a Context, target: &'a Target, request: &'a Request) -> Result<Self, Status> {
+    pub(crate) fn read(
+        engine: &'a Engine,
+        context: &'a Context,
+        target: &'a Target,
+        request: &'a Request,
+    ) -> Result<Self, Status> {
         let options = WriteOptions { owned: true, ..WriteOptions::read(request, "PatchOptions")? };
         let parsed = codec::parse(Format::Yaml, &request.body)
             .map_err(|error| Status::bad_request(format!("error encoding patch: {error}")))?;
+        if parsed.too_deep {
+            return Err(decode::too_deep());
+        }
         let subresource = &request.info.subresource;
-        Ok(Self { context, target, subresource, wanted: parsed.value, duplicates: parsed.duplicates, options })
+        Ok(Self { engine, context, target, subresource, wanted: parsed.value, duplicates: parsed.duplicates, options })
     }
 
     /// What it says has to be of the kind that it is applied to, and not about managers.
@@ -66,7 +75,9 @@ impl Change for Configuration<'_> {
         self.check(kind)?;
         let nothing = zero::zero(&kind.schema, kind.ty);
         let live = old.unwrap_or(&nothing);
-        let applied = ownership::apply(self.context, kind, self.subresource, live, &self.wanted, &self.options)?;
+        let Self { engine, context, subresource, .. } = *self;
+        let manager = FieldManager { engine, context, kind, subresource, options: &self.options };
+        let applied = manager.apply(live, &self.wanted).await?;
         match self.options.validation {
             Validation::Strict if !self.duplicates.is_empty() => {
                 let why = self.duplicates.join(", ");

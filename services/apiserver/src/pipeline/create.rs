@@ -6,11 +6,11 @@ use serde_json::Value;
 use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::{meta, names};
 
+use super::ObjectBody;
 use super::engine::{Engine, Target};
 use super::mutation::{self, Admit};
 use super::persist::{Committed, fill_system_fields};
 use super::writing::Writing;
-use super::{ObjectBody, ownership};
 use crate::admission::Operation;
 use crate::auth::Attributes;
 use crate::contract::{Companions, Context};
@@ -29,6 +29,10 @@ impl Engine {
         options: &WriteOptions,
         admit: Admit,
     ) -> Result<ObjectBody, Status> {
+        if target.kind.is_terminating() {
+            let why = "create not allowed while custom resource definition is terminating";
+            return Err(Status::forbidden(&target.resource(), meta::name(&object), why));
+        }
         let write = Writing {
             engine: self,
             context,
@@ -38,6 +42,7 @@ impl Engine {
             options: options.object("CreateOptions"),
             dry_run: options.dry_run,
             admit,
+            sent: Default::default(),
         };
         let may_be_tried_again = meta::name(&object).is_empty() || self.companions_for(&target.kind)?.is_some();
         if !may_be_tried_again {
@@ -64,7 +69,7 @@ impl Engine {
         mutation::match_namespace(&mut object, &target.namespace)?;
         wipe_system_fields(&mut object);
         if write.admit == Admit::Yes || context.internal {
-            ownership::track(context, &target.kind, "", None, &mut object, options);
+            write.field_manager(options).track(None, &mut object).await;
         }
         write.mutate(&mut object, None).await?;
         mutation::match_namespace(&mut object, &target.namespace)?;

@@ -1,5 +1,6 @@
 //! From the verb to what does it.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -15,6 +16,7 @@ use super::engine::{Engine, Target, method_not_allowed};
 use super::grace;
 use super::mutation::{self, Admit};
 use super::patch::Patch;
+use super::scale::{self, SCALE};
 use super::update::{Change, Put, Updated, check_place};
 use super::{Answer, ObjectAnswer, ObjectBody};
 use crate::contract::{Body, Context, Objects, RawAnswer, Reader, Request, Stored};
@@ -40,15 +42,15 @@ impl Engine {
             ));
         }
         let target = self.target(info)?;
+        if let Some(warning) = &target.kind.deprecation {
+            context.warn(warning);
+        }
+        check_verb(&target.kind, request)?;
         let beside = !info.subresource.is_empty() && info.subresource != "status";
         if (beside || target.kind.storage.is_empty())
             && let Some(outcome) = parts.handler.handle(context, request).await
         {
             return outcome;
-        }
-        check_verb(&target.kind, request)?;
-        if let Some(warning) = deprecation(&target.kind) {
-            context.warn(warning);
         }
         match info.verb.as_str() {
             "get" => self.get(context, &target, request).await,
@@ -110,6 +112,9 @@ impl Engine {
     async fn get(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
         let revision = options::revision(request.param("resourceVersion").unwrap_or_default())?;
         let stored = self.get_object(context, target, revision).await?;
+        if request.info.subresource == SCALE {
+            return scale::answer(&target.kind, &self.convert(&target.kind, &stored).await?);
+        }
         Ok(object(200, &target.kind, self.answer(&target.kind, stored).await?))
     }
 
@@ -124,32 +129,45 @@ impl Engine {
 
     async fn update_answer(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
         let options = WriteOptions::read(request, "UpdateOptions")?;
+        let sent = sent(target, request)?;
         let read = || -> Result<Value, Status> {
-            let mut new = decode::object(context, &target.kind, request, options.validation)?;
+            let mut new = decode::object(context, &sent.kind, request, options.validation)?;
             // Before anybody looks whether there is such an object.
             check_place(&mut new, target)?;
             mutation::dedup_owners(context, &mut new, false);
             Ok(new)
         };
-        let mut put = Put::new(&read)?;
-        let subresource = &request.info.subresource;
-        let updated = self.update_object(context, target, subresource, &mut put, &options, Admit::Yes).await?;
-        Ok(object(if updated.created { 201 } else { 200 }, &target.kind, updated.object))
+        self.change_answer(context, target, request, &mut Put::new(&read)?, &options).await
     }
 
     async fn patch_answer(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
+        let sent = sent(target, request)?;
         let (mut change, options): (Box<dyn Change + '_>, _) =
             if options::media_type(&request.content_type) == apply::FORM {
-                let configuration = Configuration::read(context, target, request)?;
+                let configuration = Configuration::read(self, context, &sent, request)?;
                 let options = configuration.options.clone();
                 (Box::new(configuration), options)
             } else {
-                let patch = Patch::read(context, &target.kind, request)?;
+                let patch = Patch::read(context, &sent.kind, request)?;
                 let options = patch.options.clone();
                 (Box::new(patch), options)
             };
+        self.change_answer(context, target, request, &mut *change, &options).await
+    }
+
+    async fn change_answer(
+        &self,
+        context: &Context,
+        target: &Target,
+        request: &Request,
+        change: &mut dyn Change,
+        options: &WriteOptions,
+    ) -> Result<Answer, Status> {
         let subresource = &request.info.subresource;
-        let updated = self.update_object(context, target, subresource, &mut *change, &options, Admit::Yes).await?;
+        if subresource == SCALE {
+            return self.update_scale(context, target, change, options).await;
+        }
+        let updated = self.update_object(context, target, subresource, change, options, Admit::Yes).await?;
         Ok(object(if updated.created { 201 } else { 200 }, &target.kind, updated.object))
     }
 
@@ -167,17 +185,16 @@ impl Engine {
     }
 }
 
-fn object(code: u16, kind: &Arc<Kind>, object: ObjectBody) -> Answer {
-    Answer::Object(ObjectAnswer { code, kind: Some(kind.clone()), object })
+/// What the body of an update or a patch is about: the object, or its Scale.
+fn sent<'a>(target: &'a Target, request: &Request) -> Result<Cow<'a, Target>, Status> {
+    if request.info.subresource == SCALE {
+        return Ok(Cow::Owned(Target { kind: scale::kind()?.clone(), ..target.clone() }));
+    }
+    Ok(Cow::Borrowed(target))
 }
 
-/// Kinds that will not be served for ever.
-fn deprecation(kind: &Kind) -> Option<&'static str> {
-    match (kind.group.as_str(), kind.plural.as_str()) {
-        ("", "endpoints") => Some("v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice"),
-        ("", "componentstatuses") => Some("v1 ComponentStatus is deprecated in v1.19+"),
-        _ => None,
-    }
+fn object(code: u16, kind: &Arc<Kind>, object: ObjectBody) -> Answer {
+    Answer::Object(ObjectAnswer { code, kind: Some(kind.clone()), object })
 }
 
 /// The verbs of the resource, or of its subresource.
@@ -189,8 +206,9 @@ fn check_verb(kind: &Kind, request: &Request) -> Result<(), Status> {
     };
     // A collection is created into and an object is changed, never the other way round.
     let fits = match info.verb.as_str() {
-        "create" => info.name.is_empty() || !info.subresource.is_empty(),
-        "update" | "patch" => !info.name.is_empty(),
+        "create" => info.name.is_empty() == info.subresource.is_empty(),
+        "get" | "update" | "patch" | "delete" => !info.name.is_empty(),
+        "deletecollection" => info.name.is_empty(),
         _ => true,
     };
     // Across namespaces one can only look around.
@@ -218,12 +236,6 @@ impl Change for With<'_, '_> {
 fn own_options(in_own_name: bool) -> WriteOptions {
     let field_manager = if in_own_name { "kube-apiserver".to_owned() } else { String::new() };
     WriteOptions { field_manager, ..WriteOptions::default() }
-}
-
-/// Whether a status keeps account of what requests use up. Upstream's API server writes it with a client of its own, and so
-/// in its own name, whoever asks.
-fn is_account(kind: &Kind, subresource: &str) -> bool {
-    subresource == "status" && matches!(&*kind.plural, "poddisruptionbudgets" | "resourcequotas")
 }
 
 #[async_trait]
@@ -268,7 +280,7 @@ impl Objects for Engine {
     ) -> Result<Arc<Stored>, Status> {
         let mut change = With { change, kind };
         let target = place(kind, namespace, name);
-        let options = own_options(context.internal || is_account(kind, subresource));
+        let options = own_options(context.internal || (subresource == "status" && kind.rules.keeps_account));
         let Updated { object, .. } =
             self.update_object(context, &target, subresource, &mut change, &options, Admit::No).await?;
         self.stored(kind, object)

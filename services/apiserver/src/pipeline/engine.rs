@@ -181,17 +181,15 @@ impl Engine {
             .kinds()
             .by_resource(&info.group, &info.version, &info.resource)
             .ok_or_else(Status::unknown_resource)?;
-        let lists = matches!(info.verb.as_str(), "list" | "watch" | "deletecollection");
-        // A Namespace's requests name it twice.
+        if !is_in_scope(&kind, info) {
+            return Err(Status::unknown_resource());
+        }
         let namespace = if kind.namespaced { info.namespace.clone() } else { String::new() };
-        if !kind.namespaced && !info.namespace.is_empty() && info.resource != "namespaces" {
-            return Err(Status::unknown_resource());
-        }
-        if kind.namespaced && namespace.is_empty() && !lists && info.verb != "create" {
-            return Err(Status::unknown_resource());
-        }
         if !info.subresource.is_empty() && kind.subresource(&info.subresource).is_none() {
-            return Err(Status::unknown_resource());
+            return Err(match kind.custom {
+                Some(_) => Status::not_found(&kind.group_resource(), &info.name),
+                None => Status::unknown_resource(),
+            });
         }
         Ok(Target { kind, namespace, name: info.name.clone() })
     }
@@ -240,6 +238,17 @@ impl Target {
     pub(crate) fn not_found(&self) -> Status {
         Status::not_found(&self.resource(), &self.name)
     }
+}
+
+/// Whether the request names a namespace just where its kind has one. It was authorized in the namespace that it names, and so
+/// must reach nothing outside of that.
+fn is_in_scope(kind: &Kind, info: &RequestInfo) -> bool {
+    if !info.namespace.is_empty() {
+        return kind.namespaced || info.is_own_namespace();
+    }
+    // Across namespaces there is the collection, and no path leads further.
+    let of_collection = matches!(info.verb.as_str(), "list" | "watch" | "create" | "deletecollection");
+    !kind.namespaced || (of_collection && info.parts.len() <= 1)
 }
 
 /// 405: the resource is there, the method is not.

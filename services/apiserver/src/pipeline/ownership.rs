@@ -3,11 +3,15 @@
 use serde_json::Value;
 use trireme_kinds::Kind;
 use trireme_machinery::meta;
-use trireme_machinery::ownership::{self, Author, Conflict, Refusal, Set};
-use trireme_machinery::schema::zero;
+use trireme_machinery::ownership::{
+    self, Author, Conflict, ConversionError, OneVersion, Refusal, Set, Version, Versions,
+};
+use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::{Cause, Reason, Status, cause};
 
+use super::engine::Engine;
 use crate::contract::{Context, Request};
+use crate::conversion::is_by_webhook;
 use crate::input::options::WriteOptions;
 
 /// A manager's name may be that long.
@@ -15,43 +19,77 @@ const MAX_NAME: usize = 128;
 /// Who does not name itself.
 const UNKNOWN: &str = "unknown";
 
-/// Notes in `new` who owns what of it, unless it says so. `old` is the object before; None where it is created.
-pub(super) fn track(
-    context: &Context,
-    kind: &Kind,
-    subresource: &str,
-    old: Option<&Value>,
-    new: &mut Value,
-    options: &WriteOptions,
-) {
-    if options.owned {
-        return;
-    }
-    as_author(context, kind, subresource, options, |author| match old {
-        Some(old) => author.update(old, new),
-        None => author.update(&zero::zero(&kind.schema, kind.ty), new),
-    });
+/// Keeps book of who owns what, for one write.
+pub(super) struct FieldManager<'a> {
+    pub(super) engine: &'a Engine,
+    pub(super) context: &'a Context,
+    /// Of what the request brings.
+    pub(super) kind: &'a Kind,
+    pub(super) subresource: &'a str,
+    pub(super) options: &'a WriteOptions,
 }
 
-/// What `live` becomes when `wanted` is applied to it.
-pub(super) fn apply(
-    context: &Context,
-    kind: &Kind,
-    subresource: &str,
-    live: &Value,
-    wanted: &Value,
-    options: &WriteOptions,
-) -> Result<Value, Status> {
-    let applied = as_author(context, kind, subresource, options, |author| author.apply(live, wanted, options.force));
-    applied.map_err(|refusal| match refusal {
-        Refusal::Misfit(errors) => {
-            let (namespace, name, gvk) = (meta::namespace(wanted), meta::name(wanted), kind.gvk());
-            let why = ownership::told(&errors);
-            let message = format!("failed to create typed patch object ({namespace}/{name}; {gvk}): {why}");
-            Status::failure(500, Reason::Unknown, message)
+// === impl FieldManager ===
+
+impl FieldManager<'_> {
+    /// Notes in `new` who owns what of it, unless it says so. `old` is the object before; None where it is created.
+    pub(super) async fn track(&self, old: Option<&Value>, new: &mut Value) {
+        if self.options.owned {
+            return;
         }
-        Refusal::Conflict(conflicts) => conflict(&conflicts),
-    })
+        let (version, name) = (version(self.kind, self.subresource), self.name());
+        let author = self.author(&version, &name);
+        match old {
+            Some(old) => author.update(self, old, new).await,
+            None => author.update(self, &version.empty(), new).await,
+        }
+    }
+
+    /// What `live` becomes when `wanted` is applied to it.
+    pub(super) async fn apply(&self, live: &Value, wanted: &Value) -> Result<Value, Status> {
+        let (version, name) = (version(self.kind, self.subresource), self.name());
+        let applied = self.author(&version, &name).apply(self, live, wanted, self.options.force).await;
+        applied.map_err(|refusal| match refusal {
+            Refusal::Misfit(errors) => {
+                let (namespace, name, gvk) = (meta::namespace(wanted), meta::name(wanted), self.kind.gvk());
+                let why = ownership::told(&errors);
+                let message = format!("failed to create typed patch object ({namespace}/{name}; {gvk}): {why}");
+                Status::failure(500, Reason::Unknown, message)
+            }
+            Refusal::Conflict(conflicts) => conflict(&conflicts),
+            Refusal::Conversion(why) => Status::failure(500, Reason::Unknown, why.to_string()),
+        })
+    }
+
+    fn name(&self) -> String {
+        manager(&self.options.field_manager, &self.context.user_agent)
+    }
+
+    fn author<'b>(&'b self, version: &'b Version, manager: &'b str) -> Author<'b> {
+        Author { version, manager, subresource: self.subresource, now: self.context.now }
+    }
+
+    async fn converted(&self, object: Value, from: &str, to: &str) -> Result<Value, Status> {
+        let from = self.engine.kind_in(self.kind, from).ok_or_else(Status::unknown_resource)?;
+        let to = self.engine.kind_in(self.kind, to).ok_or_else(Status::unknown_resource)?;
+        // Conversions take decoded objects, and what is merged or pruned is none yet.
+        let (object, _) = from.restore(object, Strictness::Ignore)?;
+        self.engine.parts()?.converter.convert(&from, &to, object).await
+    }
+}
+
+impl Versions for FieldManager<'_> {
+    fn find(&self, api_version: &str) -> Option<Version> {
+        self.engine.kind_in(self.kind, api_version).map(|kind| version(&kind, self.subresource))
+    }
+
+    fn share_paths(&self) -> bool {
+        self.kind.custom.is_some() && !is_by_webhook(self.kind)
+    }
+
+    async fn convert(&self, object: Value, from: &str, to: &str) -> Result<Value, ConversionError> {
+        self.converted(object, from, to).await.map_err(|status| ConversionError(status.message))
+    }
 }
 
 /// 409, with every field that another manager owns.
@@ -75,34 +113,28 @@ fn conflict(conflicts: &[Conflict]) -> Status {
     Status::apply_conflict(conflicts.iter().map(cause).collect(), message)
 }
 
-fn as_author<T>(
-    context: &Context,
-    kind: &Kind,
-    subresource: &str,
-    options: &WriteOptions,
-    work: impl FnOnce(Author<'_>) -> T,
-) -> T {
-    work(Author {
-        schema: &kind.schema,
+/// A kind as a write on its `subresource` sees it.
+fn version(kind: &Kind, subresource: &str) -> Version {
+    Version {
+        api_version: kind.api_version(),
+        schema: kind.schema.clone(),
         ty: kind.ty,
-        api_version: &kind.api_version(),
-        manager: &manager(&options.field_manager, &context.user_agent),
-        subresource,
-        ignored: &ignored(kind, subresource),
-        // Upstream notes none for a scale.
-        now: (subresource != "scale").then_some(context.now),
-    })
+        evolves: kind.custom.is_some(),
+        ignored: ignored(kind, subresource),
+    }
 }
 
-/// The same for an object that is answered and never stored.
-pub(crate) fn track_answered(
+/// Notes who owns what of an object that is answered and never stored.
+pub(crate) async fn track_answered(
     context: &Context,
     kind: &Kind,
     object: &mut Value,
     request: &Request,
 ) -> Result<(), Status> {
     let options = WriteOptions::read(request, "CreateOptions")?;
-    track(context, kind, "", None, object, &options);
+    let (version, manager) = (version(kind, ""), manager(&options.field_manager, &context.user_agent));
+    let author = Author { version: &version, manager: &manager, subresource: "", now: context.now };
+    author.update(&OneVersion, &version.empty(), object).await;
     Ok(())
 }
 
@@ -118,35 +150,27 @@ fn manager(given: &str, user_agent: &str) -> String {
 
 /// What a write does not change, whatever it says: the status of the object, or all but the status.
 fn ignored(kind: &Kind, subresource: &str) -> Set {
-    match (kind.plural.as_str(), subresource) {
-        ("certificatesigningrequests", "") => Set::of(&[&["spec"], &["status"]]),
-        ("certificatesigningrequests", "approval") => Set::of(&[&["spec"], &["status", "certificate"]]),
-        ("pods", "status") => {
-            Set::of(&[&["spec"], &["metadata", "deletionTimestamp"], &["metadata", "ownerReferences"]])
-        }
-        (_, "status") => Set::of(&[&["spec"], &["metadata", "labels"]]),
-        (_, "" | "finalize") if kind.subresource("status").is_some() => Set::of(&[&["status"]]),
-        _ => Set::default(),
-    }
+    Set::of(kind.reset_fields(subresource))
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
     use trireme_kinds::Registry;
+    use trireme_machinery::schema::zero;
 
     use super::*;
+
+    fn write(kind: &Kind, manager: &str, subresource: &str, old: &Value, new: &mut Value) {
+        let (version, now) = (version(kind, subresource), "2026-01-03T00:00:00Z".parse().unwrap());
+        let author = Author { version: &version, manager, subresource, now };
+        futures::executor::block_on(author.update(&OneVersion, old, new));
+    }
 
     /// As in the example of the documentation of field management.
     #[test]
     fn who_changes_a_field_takes_it_over_and_a_status_belongs_to_its_subresource() {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
-        let write = |kind: &Kind, manager, subresource, old: &Value, new: &mut Value| {
-            let (api_version, ignored) = (kind.api_version(), ignored(kind, subresource));
-            let (schema, ty, now) = (&*kind.schema, kind.ty, Some(jiff::Timestamp::UNIX_EPOCH));
-            Author { schema, ty, api_version: &api_version, manager, subresource, ignored: &ignored, now }
-                .update(old, new);
-        };
         let fields = |object: &Value, index: usize| object["metadata"]["managedFields"][index]["fieldsV1"].clone();
         let mut first =
             json!({"metadata": {"name": "test-cm", "labels": {"test-label": "test"}}, "data": {"key": "some value"}});
@@ -190,10 +214,7 @@ mod tests {
         });
         let mut new = old.clone();
         new["status"]["conditions"] = condition("2026-01-03T00:00:00Z");
-        let (schema, ty, ignored) = (&*kind.schema, kind.ty, ignored(&kind, "status"));
-        let now = Some("2026-01-03T00:00:00Z".parse().unwrap());
-        let (api_version, manager, subresource) = ("v1", "kubelet", "status");
-        Author { schema, ty, api_version, manager, subresource, ignored: &ignored, now }.update(&old, &mut new);
+        write(&kind, "kubelet", "status", &old, &mut new);
         assert_eq!(new["metadata"]["managedFields"], managers("2026-01-03T00:00:00Z"));
     }
 
@@ -201,11 +222,8 @@ mod tests {
     #[test]
     fn a_volumes_claim_is_owned_field_by_field() {
         let kind = Registry::builtin().by_resource("", "v1", "persistentvolumes").unwrap();
-        let (schema, ty, ignored) = (&*kind.schema, kind.ty, ignored(&kind, ""));
-        let (now, manager) = (Some(jiff::Timestamp::UNIX_EPOCH), "a");
-        let author = Author { schema, ty, api_version: "v1", manager, subresource: "", ignored: &ignored, now };
         let mut volume = json!({"metadata": {"name": "v"}, "spec": {"claimRef": {"name": "c"}}});
-        author.update(&zero::zero(schema, ty), &mut volume);
+        write(&kind, "a", "", &zero::zero(&kind.schema, kind.ty), &mut volume);
         let fields = &volume["metadata"]["managedFields"][0]["fieldsV1"];
         assert_eq!(*fields, json!({"f:spec": {"f:claimRef": {".": {}, "f:name": {}}}}));
     }
@@ -216,7 +234,7 @@ mod tests {
         let kind = Registry::builtin().by_resource("", "v1", "serviceaccounts").unwrap();
         let managed = |secret: Value| {
             let mut account = json!({"metadata": {"name": "a"}, "secrets": [secret]});
-            track(&Context::internal("test"), &kind, "", None, &mut account, &WriteOptions::default());
+            write(&kind, "a", "", &zero::zero(&kind.schema, kind.ty), &mut account);
             account["metadata"].get("managedFields").is_some()
         };
         assert!(managed(json!({"name": "s"})));

@@ -112,6 +112,7 @@ impl<'a> Patch<'a> {
             let why = decode::wrong_type(self.kind, api_version, kind, "pkg/runtime/scheme.go:111");
             return Err(self.refused(old, &why, || self.again(old)));
         }
+        decode::keep_reset(self.kind, &mut patched);
         let empties = Empties::of(self.kind, &patched);
         let decode = if matches!(self.form, Form::Strategic) { decode::restore } else { decode::decode };
         let (mut value, unknown) = match decode(self.kind, patched, self.options.validation.strictness()) {
@@ -187,7 +188,7 @@ fn unknown_form() -> Status {
     Status::failure(415, Reason::UnsupportedMediaType, "415: Unsupported Media Type").with_details(Details::default())
 }
 
-/// The patch of a request, applied to `old` (an object of `kind` that is stored nowhere, as a Scale).
+/// The patch of a request, applied to `old`, an object of `kind`.
 pub fn apply_patch(context: &Context, kind: &Kind, request: &Request, old: &Value) -> Result<Value, Status> {
     Patch::read(context, kind, request)?.applied(old)
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use tracing::Instrument as _;
 use trireme_kinds::Kind;
+use trireme_machinery::codec::deep;
 use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 use trireme_proto::mvccpb::KeyValue;
@@ -16,7 +17,7 @@ use uuid::Uuid;
 use super::engine::Engine;
 use super::fence::{claim_lost, moved_on, object_name};
 use crate::contract::{Companion, Context, Stored};
-use crate::input::wording;
+use crate::input::{decode, wording};
 use crate::storage::txn::Change;
 use crate::storage::{Outcome, Transaction, causes, codec};
 
@@ -86,6 +87,10 @@ impl Engine {
         let wording = wording::kept(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
         let wording = wording.as_deref().map(|text| (wording::DATA, text));
         let (json, foreseen) = write.new.map(|new| codec.write(write.key, new, wording)).unzip();
+        // Managed fields, defaults and webhooks may have made it deeper than it came.
+        if json.as_ref().is_some_and(|json| !deep::can_be_kept(json)) {
+            return Err(decode::too_deep());
+        }
         Ok(Form { codec, json, foreseen: foreseen.flatten().map(Arc::new), cause })
     }
 
@@ -205,9 +210,9 @@ impl Engine {
         let codec = self.codec(kind)?;
         let key = String::from_utf8_lossy(&kv.key);
         self.sealing.learn(std::iter::once(&kv.value)).await;
-        let value = self.sealing.open(&codec.kind.group_resource(), &key, kv.value.clone())?;
+        let opened = self.sealing.open(&codec.kind.group_resource(), &key, &kv.value)?;
         let cause = kv.cause.as_ref().and_then(causes::from_store).map(Arc::new);
-        Ok(codec.read(&key, &value, kv.mod_revision, cause)?)
+        Ok(Stored { stale: opened.stale, ..codec.read(&key, &opened.value, kv.mod_revision, cause)? })
     }
 }
 

@@ -166,11 +166,8 @@ impl Engine {
                 Some(Shards { resource: kind.group_resource(), selector: text.parse().map_err(refuse)? })
             }
         };
-        let name = if target.name.is_empty() {
-            parsed.requires_exact("metadata.name").unwrap_or_default()
-        } else {
-            &target.name
-        };
+        let parsed = hold_to_name(parsed, &target.name)?;
+        let name = parsed.requires_exact("metadata.name").unwrap_or_default();
         let one = !name.is_empty() && (!kind.namespaced || !target.namespace.is_empty());
         let stored = self.codec(kind)?;
         let same = stored.kind.api_version() == kind.api_version();
@@ -324,6 +321,17 @@ impl ListAnswer {
     fn new(kind: &Arc<Kind>, selection: &Selection, items: Vec<Arc<Stored>>, revision: i64) -> Self {
         let shards = selection.shards.as_ref().map(|shards| shards.selector.clone());
         Self { kind: kind.clone(), items, revision, continue_token: String::new(), remaining: None, shards }
+    }
+}
+
+/// A list or watch that has a name was authorized for that name, and selects no other. By upstream's `listOpts`.
+fn hold_to_name(selector: fields::Selector, name: &str) -> Result<fields::Selector, Status> {
+    if name.is_empty() || selector.requires_exact("metadata.name") == Some(name) {
+        Ok(selector)
+    } else if selector.is_empty() {
+        Ok(fields::Selector::equals("metadata.name", name))
+    } else {
+        Err(Status::bad_request("fieldSelector metadata.name doesn't match requested name"))
     }
 }
 

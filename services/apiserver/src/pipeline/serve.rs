@@ -272,12 +272,7 @@ impl Engine {
             }
             return outcome;
         }
-        match timeout_at(context.deadline + LAST_WORDS, work).await {
-            Ok(outcome) => outcome,
-            Err(_) => {
-                Err(Status::timeout("request did not complete within requested timeout - context deadline exceeded", 0))
-            }
-        }
+        timeout_at(context.deadline + LAST_WORDS, work).await.unwrap_or_else(|_| Err(overdue()))
     }
 
     async fn authorized(&self, context: &Context, request: &Request) -> Result<Answer, Status> {

@@ -10,18 +10,18 @@ use trireme_machinery::ownership::same_but_times;
 use trireme_machinery::path::Path;
 use trireme_machinery::status::{Reason, Status};
 
+use super::ObjectBody;
+use super::deletion::is_done;
 use super::engine::{Engine, Target};
 use super::mutation::{self, Admit};
 use super::writing::{Base, Old, Tried, Writing};
-use super::{ObjectBody, ownership};
 use crate::admission::Operation;
 use crate::contract::{Companion, Context, Stored};
+use crate::error::overdue;
 use crate::input::options::{WriteOptions, parse_unsigned};
 use crate::input::wording;
 
 const MODIFIED: &str = "the object has been modified; please apply your changes to the latest version and try again";
-/// How often a change that does not name a version is computed anew.
-const TRIES: usize = 20;
 
 /// Computes what an object is to become.
 #[async_trait]
@@ -29,6 +29,11 @@ pub(crate) trait Change: Send {
     /// The new object from the one that is (in the version that is asked for; None where there is none and the kind may
     /// be created by an update), decoded and defaulted.
     async fn apply(&mut self, old: Option<&Value>) -> Result<Value, Status>;
+
+    /// Has the last word on the new object, which its kind has found valid.
+    async fn allow(&mut self, _new: &Value, _old: &Value) -> Result<(), Status> {
+        Ok(())
+    }
 
     /// Whether it can make an object of the kind where there is none.
     fn creates(&self, kind: &Kind) -> bool {
@@ -94,7 +99,29 @@ impl Engine {
         options: &WriteOptions,
         admit: Admit,
     ) -> Result<Updated, Status> {
-        let write = Writing {
+        let write = self.updating(context, target, subresource, options, admit);
+        let key = self.key(&target.kind, &target.namespace, &target.name);
+        let mut base = write.base(&key).await?;
+        while !context.remaining().is_zero() {
+            base = match self.try_update(&write, &key, &base, change, options).await {
+                Ok(Ok(updated)) => return Ok(updated),
+                Ok(Err(moved)) => moved,
+                Err(refusal) => write.newer(&key, &base, refusal).await?,
+            };
+        }
+        Err(overdue())
+    }
+
+    /// The write of an update.
+    pub(super) fn updating<'a>(
+        &'a self,
+        context: &'a Context,
+        target: &'a Target,
+        subresource: &'a str,
+        options: &WriteOptions,
+        admit: Admit,
+    ) -> Writing<'a> {
+        Writing {
             engine: self,
             context,
             target,
@@ -103,17 +130,8 @@ impl Engine {
             options: options.object("UpdateOptions"),
             dry_run: options.dry_run,
             admit,
-        };
-        let key = self.key(&target.kind, &target.namespace, &target.name);
-        let mut base = write.base(&key).await?;
-        for _ in 0..TRIES {
-            base = match self.try_update(&write, &key, &base, change, options).await {
-                Ok(Ok(updated)) => return Ok(updated),
-                Ok(Err(moved)) => moved,
-                Err(refusal) => write.newer(&key, &base, refusal).await?,
-            };
+            sent: Default::default(),
         }
-        Err(Status::conflict(&target.resource(), &target.name, MODIFIED))
     }
 
     async fn try_update(
@@ -124,9 +142,9 @@ impl Engine {
         change: &mut dyn Change,
         options: &WriteOptions,
     ) -> Tried<Updated> {
-        let (context, target, subresource) = (write.context, write.target, write.subresource);
+        let target = write.target;
         let Some(stored) = &base.stored else {
-            return Ok(Ok(self.update_of_nothing(write, key, change, options).await?));
+            return self.update_of_nothing(write, key, change, options).await;
         };
         if let Some(uid) = change.uid().filter(|uid| **uid != *stored.uid) {
             return Err(uid_conflict(target, key, uid, &stored.uid));
@@ -135,24 +153,27 @@ impl Engine {
         let mut new = change.apply(Some(&old)).await?;
         check_place(&mut new, target)?;
         // Of the API server's own writes only those are noted that it makes in its own name.
-        if write.admit == Admit::Yes || !options.field_manager.is_empty() || subresource == "scale" {
-            ownership::track(context, &target.kind, subresource, Some(&old), &mut new, options);
+        if write.admit == Admit::Yes || !options.field_manager.is_empty() {
+            write.field_manager(options).track(Some(&old), &mut new).await;
         }
         write.mutate(&mut new, Some(&old)).await?;
         check_version(target, &mut new, stored)?;
         keep_system_fields(&mut new, &old);
         let companions = write.judge(&mut new, Some((stored, &old))).await?;
+        change.allow(&new, &old).await?;
 
         if same(&new, &old) {
-            // Nothing to write; but what the cache had may be late, and then the version it has is not an answer.
-            if !base.fresh {
-                let newest = write.newest(key).await?;
-                if newest.revision() != base.revision() {
-                    return Ok(Err(newest));
-                }
+            // Nothing changes; but what the cache had may be late, and then the version it has is not an answer.
+            let newest = if base.fresh { base.stored.clone() } else { write.newest(key).await?.stored };
+            let Some(current) = newest.as_ref().filter(|newest| newest.revision == stored.revision) else {
+                return Ok(Err(Base { stored: newest, fresh: true }));
+            };
+            if !self.is_stale(&target.kind, current, &old).await? {
+                let object = self.answer(&target.kind, stored.clone()).await?;
+                return Ok(Ok(Updated { object, created: false }));
             }
-            let object = self.answer(&target.kind, stored.clone()).await?;
-            return Ok(Ok(Updated { object, created: false }));
+            // Its managers keep their times.
+            new.clone_from(&old);
         }
         if options.dry_run {
             return Ok(Ok(Updated { object: ObjectBody::Value(new), created: false }));
@@ -167,7 +188,7 @@ impl Engine {
         key: &str,
         change: &mut dyn Change,
         options: &WriteOptions,
-    ) -> Result<Updated, Status> {
+    ) -> Tried<Updated> {
         let target = write.target;
         if !write.subresource.is_empty() || !change.creates(&target.kind) {
             return Err(target.not_found());
@@ -175,9 +196,18 @@ impl Engine {
         if let Some(uid) = change.uid() {
             return Err(uid_conflict(target, key, uid, ""));
         }
-        let object = change.apply(None).await?;
-        let object = self.create_object(write.context, target, object, options, write.admit).await?;
-        Ok(Updated { object, created: true })
+        let mut object = change.apply(None).await?;
+        check_place(&mut object, target)?;
+        meta::set_resource_version(&mut object, "");
+        match self.create_object(write.context, target, object, options, write.admit).await {
+            Ok(object) => Ok(Ok(Updated { object, created: true })),
+            // Somebody else made it first: then it is theirs that is updated.
+            Err(refusal) if refusal.reason == Reason::AlreadyExists => {
+                let newest = write.newest(key).await?;
+                if newest.stored.is_some() { Ok(Err(newest)) } else { Err(refusal) }
+            }
+            Err(refusal) => Err(refusal),
+        }
     }
 
     /// Writes what an object became, or deletes it if nothing keeps it any more.
@@ -213,7 +243,7 @@ impl Engine {
 }
 
 /// The namespace and the name in the object have to be those of the path.
-pub(crate) fn check_place(object: &mut Value, target: &Target) -> Result<(), Status> {
+pub(super) fn check_place(object: &mut Value, target: &Target) -> Result<(), Status> {
     mutation::match_namespace(object, &target.namespace)?;
     let (name, asked) = (meta::name(object), &target.name);
     if name.is_empty() {
@@ -282,30 +312,10 @@ fn keep_system_fields(new: &mut Value, old: &Value) {
 /// Completes what an object, or its `subresource`, is to become.
 pub(super) fn prepare(context: &Context, kind: &Kind, subresource: &str, new: &mut Value, old: &Value) {
     mutation::with_kind_context(context, |hooks| match subresource {
-        "" => kind.prepare_update(new, old, hooks),
-        "status" => kind.prepare_update_status(new, old, hooks),
-        "finalize" => keep_all_but(new, old, &["/spec/finalizers"]),
-        "approval" => keep_all_but(new, old, &["/status/conditions"]),
-        "ephemeralcontainers" | "resize" => kind.prepare_subresource(subresource, new, old),
         // What a binding changes is made by the API server itself.
         "binding" => {}
-        _ => kind.prepare_update(new, old, hooks),
+        _ => kind.prepare_subresource(subresource, new, old, hooks),
     });
-}
-
-/// The old object with these parts (and the metadata) of the new one.
-fn keep_all_but(new: &mut Value, old: &Value, parts: &[&str]) {
-    let mut kept = old.clone();
-    kept["metadata"] = new["metadata"].clone();
-    for part in parts {
-        let (parent, name) = part.rsplit_once('/').unwrap_or_default();
-        let Some(parent) = kept.pointer_mut(parent).and_then(Value::as_object_mut) else { continue };
-        match new.pointer(part) {
-            Some(value) => _ = parent.insert(name.to_owned(), value.clone()),
-            None => _ = parent.remove(name),
-        }
-    }
-    *new = kept;
 }
 
 /// What is wrong with what an object, or its `subresource`, is to become.
@@ -317,10 +327,8 @@ pub(super) fn errors(
     (stored, old): Old<'_>,
 ) -> ErrorList {
     let mut errors = mutation::with_kind_context(context, |hooks| match subresource {
-        "status" | "approval" => kind.validate_update_status(new, old, hooks),
-        "ephemeralcontainers" | "resize" | "finalize" => kind.validate_subresource(subresource, new, old),
         "binding" => Vec::new(),
-        _ => kind.validate_update(new, old, hooks),
+        _ => kind.validate_subresource(subresource, new, old, hooks),
     });
     errors.extend(wording::changed(context, kind, new, stored));
     errors
@@ -334,21 +342,14 @@ fn same(new: &Value, old: &Value) -> bool {
     same_but_times(new, old)
 }
 
-/// Whether an update takes the last thing away that kept a deleted object.
-fn is_done(kind: &Kind, new: &Value, old: &Value) -> bool {
-    if meta::finalizers(new).next().is_some() || !meta::is_deleting(old) {
-        return false;
-    }
-    if kind.plural == "namespaces" && new["spec"]["finalizers"].as_array().is_some_and(|list| !list.is_empty()) {
-        return false;
-    }
-    meta::deletion_grace_period_seconds(old).unwrap_or(0) == 0
+fn uid_conflict(target: &Target, key: &str, wanted: &str, found: &str) -> Status {
+    Status::conflict(&target.resource(), &target.name, precondition_failed(key, "UID", wanted, found))
 }
 
-fn uid_conflict(target: &Target, key: &str, wanted: &str, found: &str) -> Status {
-    let why = format!(
+/// What upstream's storage says of the object at a key whose `field` is not the one that is wanted.
+pub(crate) fn precondition_failed(key: &str, field: &str, wanted: &str, found: &str) -> String {
+    format!(
         "StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: \
-         Precondition failed: UID in precondition: {wanted}, UID in object meta: {found}"
-    );
-    Status::conflict(&target.resource(), &target.name, why)
+         Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {found}"
+    )
 }

@@ -6,16 +6,26 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use trireme_kinds::Kind;
+use trireme_kinds::{Kind, Registry};
+use trireme_machinery::gvk::split_api_version;
 use trireme_machinery::status::Status;
 
 use super::engine::Engine;
 use super::{ListAnswer, ObjectBody, mutation};
 use crate::contract::Stored;
 use crate::conversion::{Converter, is_by_webhook};
-use crate::storage::codec::Codec;
+use crate::storage::codec::{self, Codec};
 
 impl Engine {
+    /// A kind in one of its versions, served or not; None if it has no such version.
+    pub(super) fn kind_in(&self, kind: &Kind, api_version: &str) -> Option<Arc<Kind>> {
+        if kind.custom.is_some() {
+            return self.codec(kind).ok()?.versions.iter().find(|other| other.api_version() == api_version).cloned();
+        }
+        let (group, version) = split_api_version(api_version);
+        Registry::builtin().by_kind(group, version, &kind.kind)
+    }
+
     /// The object in the version that is asked for.
     pub(crate) async fn convert(&self, kind: &Arc<Kind>, stored: &Arc<Stored>) -> Result<Value, Status> {
         Ok(match self.answer(kind, stored.clone()).await? {
@@ -35,6 +45,18 @@ impl Engine {
             return Ok(object);
         }
         self.parts()?.converter.convert(kind, stored, object).await
+    }
+
+    /// Whether an object that was just read from the store would be stored otherwise now: with another key, in another version,
+    /// or with the defaults of a later definition. Then even an update that changes nothing writes it, as upstream's
+    /// `GuaranteedUpdate` does; key rotation and storage migration rest on that.
+    pub(super) async fn is_stale(&self, kind: &Kind, stored: &Stored, object: &Value) -> Result<bool, Status> {
+        let storage = self.codec(kind)?.kind;
+        if stored.stale || stored.type_meta.api_version != storage.api_version() {
+            return Ok(true);
+        }
+        let Some(raw) = &stored.raw else { return Ok(false) };
+        Ok(codec::value(&self.to_stored(kind, &storage, object.clone()).await?) != *raw)
     }
 
     /// An object that is not stored any more, as it would be answered if it were.

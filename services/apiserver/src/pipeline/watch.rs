@@ -1,13 +1,14 @@
 //! Watch: the events of a selection, as a stream.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng as _;
 use tokio::sync::mpsc::error::TryRecvError;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 
@@ -16,7 +17,7 @@ use super::limit::Place;
 use super::read::Fresh;
 use super::unjudged::{Unjudged, before_conversion};
 use super::versions;
-use crate::cache::{Begin, Cache, Change, Dispatch, Event, Selection, Subscription};
+use crate::cache::{Begin, Cache, Change, Dispatch, Event, Head, Selection, Subscription};
 use crate::contract::record::Ending;
 use crate::contract::{Context, Stored};
 use crate::conversion::{Converter, is_by_webhook};
@@ -27,6 +28,9 @@ use crate::input::options::ListOptions;
 const BOOKMARKS: Duration = Duration::from_secs(60);
 /// How long before its end a watch sends a last bookmark.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
+
+/// A watch that is asked to last longer ends after a year.
+const LONGEST: Duration = Duration::from_hours(365 * 24);
 
 /// What a watcher gets.
 #[derive(Debug, Clone)]
@@ -45,7 +49,7 @@ pub(crate) enum WatchItem {
 pub(crate) struct Watcher {
     /// The kind in the version that was asked for.
     pub(crate) kind: Arc<Kind>,
-    cache: Cache,
+    heads: watch::Receiver<Head>,
     ready: VecDeque<WatchItem>,
     events: mpsc::Receiver<Dispatch>,
     /// Everything up to this revision was handed out or is in `ready`.
@@ -53,6 +57,8 @@ pub(crate) struct Watcher {
     end: Instant,
     /// When the next bookmark is due.
     bookmark: Option<Instant>,
+    /// Rings for the end or for the bookmark. Kept, since an event should not set a timer for each of its watchers.
+    alarm: Pin<Box<Sleep>>,
     /// The revisions that are to be confirmed, each by an answer of its own, in order.
     asked: VecDeque<i64>,
     ended: bool,
@@ -89,8 +95,9 @@ impl Engine {
         if let Some((snapshot, _)) = self.cache.snapshot(&target.kind.storage) {
             snapshot.check(taken)?;
         }
-        let time = options.timeout.unwrap_or_else(|| self.min_watch.mul_f64(rand::rng().random_range(1.0..2.0)));
-        let mut watcher = Watcher::new(target.kind.clone(), self.cache.clone(), Instant::now() + time);
+        let asked = options.timeout.filter(|time| !time.is_zero()).map(|time| time.min(LONGEST));
+        let time = asked.unwrap_or_else(|| self.min_watch.mul_f64(rand::rng().random_range(1.0..2.0)));
+        let mut watcher = Watcher::new(target.kind.clone(), &self.cache, Instant::now() + time);
         watcher.bookmark = options.bookmarks.then(|| next_bookmark(watcher.end));
         if is_by_webhook(&target.kind) {
             watcher.converter = Some(self.parts()?.converter.clone());
@@ -122,15 +129,16 @@ fn begin(options: &ListOptions) -> (Option<Begin>, Fresh) {
 
 impl Watcher {
     /// One that has nothing to hand out until `end`.
-    fn new(kind: Arc<Kind>, cache: Cache, end: Instant) -> Self {
+    fn new(kind: Arc<Kind>, cache: &Cache, end: Instant) -> Self {
         Self {
             kind,
-            cache,
+            heads: cache.heads(),
             ready: VecDeque::new(),
             events: mpsc::channel(1).1,
             reached: 0,
             end,
             bookmark: None,
+            alarm: Box::pin(sleep_until(end)),
             asked: VecDeque::new(),
             ended: false,
             converter: None,
@@ -196,7 +204,6 @@ impl Watcher {
 
     /// The next item; None at the end. May be dropped while it waits and called again.
     pub(crate) async fn next(&mut self) -> Option<WatchItem> {
-        let mut heads = self.cache.heads();
         loop {
             self.judge().await;
             self.convert().await;
@@ -204,12 +211,13 @@ impl Watcher {
                 return Some(item);
             }
             self.begins = None;
-            if self.ended {
+            let now = Instant::now();
+            if self.ended || self.end <= now {
                 drop(self.ending.take());
                 return None;
             }
             // What was dispatched before this revision was published is in the channel by now.
-            let head = heads.borrow_and_update().revision;
+            let head = self.heads.borrow_and_update().revision;
             match self.events.try_recv() {
                 Ok(dispatch) => {
                     self.take(dispatch);
@@ -226,9 +234,13 @@ impl Watcher {
             if self.asked.pop_front_if(|asked| *asked <= self.reached).is_some() {
                 return Some(WatchItem::Progress(self.reached));
             }
-            if self.bookmark.is_some_and(|due| due <= Instant::now()) {
+            if self.bookmark.is_some_and(|due| due <= now) {
                 self.bookmark = Some(next_bookmark(self.end));
                 return Some(WatchItem::Bookmark(self.reached, false));
+            }
+            let due = self.bookmark.map_or(self.end, |due| due.min(self.end));
+            if self.alarm.deadline() != due {
+                self.alarm.as_mut().reset(due);
             }
             tokio::select! {
                 biased;
@@ -236,9 +248,8 @@ impl Watcher {
                     Some(dispatch) => self.take(dispatch),
                     None => self.ended = true,
                 },
-                () = sleep_until(self.end) => self.ended = true,
-                () = sleep_until(self.bookmark.unwrap_or(self.end)) => {}
-                changed = heads.changed(), if !self.asked.is_empty() => self.ended |= changed.is_err(),
+                () = &mut self.alarm => {}
+                changed = self.heads.changed(), if !self.asked.is_empty() => self.ended |= changed.is_err(),
             }
         }
     }
@@ -344,7 +355,7 @@ mod tests {
     /// A watcher of ConfigMaps, for a minute.
     fn watcher(cache: Cache, events: mpsc::Receiver<Dispatch>, reached: i64) -> Watcher {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
-        Watcher { events, reached, ..Watcher::new(kind, cache, Instant::now() + Duration::from_secs(60)) }
+        Watcher { events, reached, ..Watcher::new(kind, &cache, Instant::now() + Duration::from_secs(60)) }
     }
 
     /// Who goes on behind such a revision would never hear of what it was cut off from.
@@ -379,5 +390,15 @@ mod tests {
         // All three before the watch ends.
         assert_eq!(answers.len(), 3, "{answers:?}");
         assert!(answers.is_sorted() && answers[0] >= 7 && answers[2] >= 8, "{answers:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_ends_in_time_though_there_is_more_to_tell() {
+        let (_feed, cache) = filled().await;
+        let (sender, events) = mpsc::channel(1);
+        let mut watcher = watcher(cache, events, 5);
+        tokio::time::advance(Duration::from_secs(61)).await;
+        assert!(sender.try_send(Dispatch::Expired).is_ok());
+        assert!(watcher.next().await.is_none());
     }
 }

@@ -1,6 +1,6 @@
 //! What creates, updates and deletes have in common.
 //!
-//! A write is tried until nobody came between. Each try goes the same way:
+//! A write is tried until nobody came between, or its time is over. Each try goes the same way:
 //!
 //! 1. plugins change what is wanted ([`Writing::mutate`]);
 //! 2. the verb holds it to the place, the name and the version that the request is for;
@@ -11,6 +11,7 @@
 //! A delete wants no object: plugins are asked once ([`Writing::allow_delete`]), and the verb decides what it does.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 use tracing::Instrument as _;
@@ -20,11 +21,13 @@ use trireme_machinery::status::Status;
 
 use super::engine::{Engine, Target};
 use super::mutation::{self, Admit};
+use super::ownership::FieldManager;
 use super::persist::{Committed, Write};
 use super::update;
 use crate::admission::{Attributes, Operation, Reinvocation, Versions};
-use crate::auth::escalation;
+use crate::auth::{devices, escalation};
 use crate::contract::{Companion, Context, Stored};
+use crate::input::options::WriteOptions;
 
 /// One write, with what all its tries share.
 pub(super) struct Writing<'a> {
@@ -37,6 +40,8 @@ pub(super) struct Writing<'a> {
     pub(super) options: Value,
     pub(super) dry_run: bool,
     pub(super) admit: Admit,
+    /// Whether a try has reached the store. What fails then may be written, and must not be done twice.
+    pub(super) sent: AtomicBool,
 }
 
 /// An object as it is stored, and the same in the version that is asked for.
@@ -80,11 +85,17 @@ impl Writing<'_> {
 
     /// The cache may be late: what it made us refuse is judged again if there is a newer version. Else it stays refused.
     pub(super) async fn newer(&self, key: &str, base: &Base, refusal: Status) -> Result<Base, Status> {
-        if base.fresh || refusal.is_timeout() {
+        if base.fresh || self.sent.load(Ordering::Relaxed) || refusal.is_timeout() {
             return Err(refusal);
         }
         let newest = self.newest(key).await?;
         if newest.revision() == base.revision() { Err(refusal) } else { Ok(newest) }
+    }
+
+    /// Who keeps book of the fields that it changes.
+    pub(super) fn field_manager<'b>(&'b self, options: &'b WriteOptions) -> FieldManager<'b> {
+        let Self { engine, context, target, subresource, .. } = *self;
+        FieldManager { engine, context, kind: &target.kind, subresource, options }
     }
 
     /// Lets plugins change the object, or refuse it.
@@ -107,7 +118,9 @@ impl Writing<'_> {
             None => mutation::with_kind_context(context, |hooks| kind.prepare_create(object, hooks)),
             Some(before) => update::prepare(context, kind, self.subresource, object, before),
         }
-        let errors = context.step("validate").in_scope(|| self.errors(object, old));
+        let guard = devices::Guard { context, authorizer: &self.engine.parts()?.authorizer, objects: self.engine };
+        let mut errors = guard.errors(kind, self.subresource, object, before).await;
+        errors.extend(context.step("validate").in_scope(|| self.errors(object, old)));
         if !errors.is_empty() {
             return Err(kind.invalid(meta::name(object), errors));
         }
@@ -146,7 +159,7 @@ impl Writing<'_> {
     }
 
     /// Lets plugins refuse the object as it will be. None of them changes it any more.
-    async fn allow(&self, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+    pub(super) async fn allow(&self, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         if self.admit == Admit::No {
             return Ok(());
         }
@@ -196,6 +209,7 @@ impl Writing<'_> {
         let before = old.map(|(stored, before)| mutation::as_stored(kind, &stored_kind, stored, before));
         let old = old.map(|(stored, _)| stored).zip(before.as_deref());
         let write = Write { kind: &stored_kind, key, old, new: new.as_ref(), companions };
+        self.sent.store(true, Ordering::Relaxed);
         engine.commit(self.context, write).await
     }
 

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_kinds::Kind;
 use trireme_machinery::codec;
+use trireme_machinery::codec::deep;
 
 use super::accept::{Form, Format, Shape};
 use super::protobuf;
@@ -101,7 +102,7 @@ fn printed(mut json: Vec<u8>, form: &Form) -> Vec<u8> {
         json.push(b'\n');
         return json;
     }
-    value(&serde_json::from_slice(&json).unwrap_or_default(), form)
+    value(&deep::from_slice(&json).unwrap_or_default(), form)
 }
 
 /// Any value.

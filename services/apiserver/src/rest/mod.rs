@@ -10,6 +10,7 @@
 //! - [`respond`]: statuses, headers; [`gzip`]: what is compressed while it is sent.
 //! - [`around`]: what every answer has, whatever was asked; [`leaving`], for those who come when the server ends.
 //! - [`stream`], for watches; [`shared`]: what many watchers get is encoded once.
+//! - [`websocket`]: watches and logs for those who ask for one.
 
 pub(crate) mod accept;
 mod around;
@@ -25,6 +26,7 @@ mod respond;
 mod server;
 mod shared;
 mod stream;
+mod websocket;
 
 pub(crate) use around::Around;
 pub(crate) use encode::value as encoded;

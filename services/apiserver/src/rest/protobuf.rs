@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::Deserializer;
 use serde_json::{Map, Value};
 use trireme_kinds::Registry;
+use trireme_machinery::codec::deep;
 use trireme_machinery::codec::protobuf::{Writer, body};
 use trireme_machinery::schema::TypeId;
 
@@ -21,13 +22,13 @@ pub(super) fn value(value: &Value) -> Vec<u8> {
 /// An object that the cache has.
 pub(super) fn stored(stored: &Stored) -> Vec<u8> {
     let type_meta = &stored.type_meta;
-    object(&type_meta.api_version, &type_meta.kind, &mut serde_json::Deserializer::from_slice(&stored.body))
+    object(&type_meta.api_version, &type_meta.kind, &mut deep::deserializer(&stored.body))
 }
 
 /// A PartialObjectMetadata of which this is the JSON.
 pub(super) fn partial(json: &[u8], version: &str) -> Vec<u8> {
     let api_version = format!("meta.k8s.io/{version}");
-    object(&api_version, "PartialObjectMetadata", &mut serde_json::Deserializer::from_slice(json))
+    object(&api_version, "PartialObjectMetadata", &mut deep::deserializer(json))
 }
 
 /// An object of a type that is named. Negotiation offers protobuf for none that has no type here.
@@ -43,7 +44,7 @@ pub(super) fn list(answer: &ListAnswer) -> Vec<u8> {
     listed(&kind.api_version(), &kind.list_kind, answer.whole_metadata(), &answer.items, |writer, ty, item| {
         match body_of(kind, item) {
             ObjectBody::Stored(stored) => {
-                writer.message(schema, ty, &mut serde_json::Deserializer::from_slice(&stored.body));
+                writer.message(schema, ty, &mut deep::deserializer(&stored.body));
             }
             ObjectBody::Value(object) => writer.message(schema, ty, &object),
         }
@@ -56,7 +57,7 @@ pub(super) fn metadata_list(answer: &ListAnswer, version: &str) -> Vec<u8> {
     listed(&api_version, "PartialObjectMetadataList", answer.metadata(), &answer.items, |writer, ty, item| {
         let mut json = Vec::new();
         encode::partial(&body_of(&answer.kind, item), version, &mut json);
-        writer.message(schema, ty, &mut serde_json::Deserializer::from_slice(&json));
+        writer.message(schema, ty, &mut deep::deserializer(&json));
     })
 }
 

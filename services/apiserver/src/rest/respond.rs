@@ -5,15 +5,17 @@ use std::convert::Infallible;
 use actix_web::body::SizedStream;
 use actix_web::http::StatusCode;
 use actix_web::http::header;
+use actix_web::web::Payload;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
+use futures::StreamExt as _;
 use trireme_machinery::status::Status;
 
 use super::accept::{self, Form};
 use super::encode::{self, Style};
 use super::gzip::compressed;
 use super::pieces::Pieces;
-use super::stream;
+use super::{stream, websocket};
 use crate::contract::{Body, Context, RawAnswer, Request};
 use crate::pipeline::limit::TOO_MANY;
 use crate::pipeline::{Answer, Served};
@@ -56,6 +58,26 @@ pub(super) fn respond(served: Served, request: &Request, style: Style, gzip: boo
         Ok(Answer::Watch(watcher)) => stream::respond(start(&context, 200), *watcher, style, context),
         Ok(Answer::Raw(answer)) => raw(&context, answer, gzip),
         Err(refusal) => refused(&context, request, &refusal, &style),
+    }
+}
+
+/// The same for who asked for a WebSocket: what streams goes over it.
+pub(super) fn over_websocket(
+    served: Served,
+    request: &Request,
+    style: Style,
+    socket: websocket::Terms,
+    payload: Payload,
+) -> HttpResponse {
+    let Served { context, outcome } = served;
+    match outcome {
+        Ok(Answer::Watch(watcher)) => socket.send(payload, stream::messages(*watcher, style, context)),
+        Ok(Answer::Raw(RawAnswer { code: 200, body: Body::Stream(log), .. })) => {
+            let pieces = tokio_stream::StreamExt::map_while(log, Result::ok);
+            // Kubernetes begins with an empty message, which says that the stream stands.
+            socket.send(payload, futures::stream::iter([Bytes::new()]).chain(pieces))
+        }
+        outcome => respond(Served { context, outcome }, request, style, false),
     }
 }
 

@@ -17,15 +17,15 @@ use futures::future::LocalBoxFuture;
 use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
 use tracing::Instrument as _;
-use trireme_https::{Settings, Upgrade};
-use trireme_machinery::status::{Reason, Status};
+use trireme_https::Settings;
+use trireme_machinery::status::Status;
 
 use super::accept::{self, Form, Objects};
 use super::around::Around;
 use super::encode::Style;
 use super::held;
 use super::request::{read_body, read_head};
-use super::respond;
+use super::{respond, websocket};
 use crate::contract::{Context, Request, UserInfo};
 use crate::pipeline::{Engine, PANICKED, Served};
 use crate::tables::IncludeObject;
@@ -170,15 +170,18 @@ async fn serve(state: &State, http: HttpRequest, mut payload: Payload, mut reque
         Ok(include) => style.include = include,
         Err(refusal) => return early(request, refusal, style, payload).await,
     }
-    if request.info.verb == "watch" && Upgrade::asked(&http).is_some() {
-        let refusal = Status::failure(403, Reason::Forbidden, "no WebSocket carries a watch here");
-        return early(request, refusal, style, payload).await;
-    }
+    let socket = match websocket::Terms::of(&http, &request.info, style.form.format) {
+        Ok(socket) => socket,
+        Err(refusal) => return early(request, refusal, style, payload).await,
+    };
     let body = takes_body(&request);
     let body = async { if body { read_body(&http, &mut payload).await } else { Ok(Bytes::new()) } };
     let served = state.engine.serve_with(&mut request, body).await;
     style.now = served.context.now;
-    Outcome::Served(Box::new((served, request, style, payload)))
+    match socket {
+        Some(socket) => Outcome::Answered(respond::over_websocket(served, &request, style, socket, payload)),
+        None => Outcome::Served(Box::new((served, request, style, payload))),
+    }
 }
 
 /// Whether anybody looks at what comes with a request. Bodies that nobody looks at are not read.

@@ -3,6 +3,7 @@
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use async_stream::stream;
 use bytes::Bytes;
+use futures::Stream;
 use serde_json::{Value, json};
 use trireme_machinery::schema::zero;
 
@@ -44,6 +45,21 @@ pub(super) fn respond(
         }
     };
     response.content_type(content_type).streaming(events)
+}
+
+/// The events of a watch one by one, for a transport that tells them apart itself.
+pub(super) fn messages(mut watcher: Watcher, style: Style, context: Context) -> impl Stream<Item = Bytes> {
+    let length = if style.form.format == Format::Protobuf { size_of::<u32>() } else { 0 };
+    stream! {
+        let _context = context;
+        let mut first = true;
+        while let Some(item) = watcher.next().await {
+            let line = line(&watcher, &item, &style, &mut first);
+            if !line.is_empty() {
+                yield line.slice(length..);
+            }
+        }
+    }
 }
 
 /// What is sent for one item. Who asked for an event in the same way gets the same bytes.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use trireme_kinds::Kind;
 use trireme_kinds::custom::Defined;
-use trireme_machinery::codec::protobuf;
+use trireme_machinery::codec::{deep, protobuf};
 use trireme_machinery::schema::decode::Strictness;
 use trireme_telemetry::Cause;
 
@@ -28,6 +28,8 @@ const BEGINNING: &str = r#"{"metadata":{"resourceVersion":""#;
 pub(crate) struct Codec {
     /// The kind in the version that is stored.
     pub(crate) kind: Arc<Kind>,
+    /// A custom resource in every version of its definition.
+    pub(crate) versions: Arc<[Arc<Kind>]>,
     type_meta: Arc<TypeMeta>,
     /// Of the versions that were stored before, if their objects stay what they are until somebody converts them.
     older: Arc<[Codec]>,
@@ -39,12 +41,17 @@ impl Codec {
     /// A codec of a kind in its stored version.
     pub(crate) fn new(kind: Arc<Kind>) -> Self {
         let type_meta = TypeMeta { api_version: kind.api_version(), kind: kind.kind.clone() };
-        Self { kind, type_meta: Arc::new(type_meta), older: Arc::default() }
+        Self { kind, versions: Arc::default(), type_meta: Arc::new(type_meta), older: Arc::default() }
     }
 
     /// A codec of what a definition defines.
     pub(crate) fn of(defined: &Defined) -> Self {
-        Self { older: defined.older.iter().cloned().map(Self::new).collect(), ..Self::new(defined.stored.clone()) }
+        let Defined { stored, versions, .. } = defined;
+        // Where no webhook converts, each object is read as if it were of the stored version.
+        let by_webhook = stored.custom.as_ref().is_some_and(|custom| custom.conversion.is_some());
+        let older = versions.iter().filter(|kind| by_webhook && kind.version != stored.version);
+        let older = older.cloned().map(Self::new).collect();
+        Self { versions: versions.as_slice().into(), older, ..Self::new(stored.clone()) }
     }
 
     /// From an opened value of the store.
@@ -57,9 +64,11 @@ impl Codec {
     ) -> Result<Stored, Error> {
         let read = if value.starts_with(protobuf::MAGIC) {
             self.read_protobuf(value).map(|object| self.make(key, &object, revision, cause))
+        } else if !deep::can_be_kept(value) {
+            Err(ValueError::TooDeep)
         } else if self.kind.custom.is_some() {
             // Its definition may have changed since.
-            serde_json::from_slice(value).map_err(ValueError::from).and_then(|object| {
+            deep::from_slice(value).map_err(ValueError::from).and_then(|object| {
                 let codec = self.version_of(&object);
                 let object = codec.complete(object)?;
                 let printed = Printed::of(&object);
@@ -165,6 +174,7 @@ impl Codec {
             fields,
             body,
             raw: None,
+            stale: false,
             managers,
         }
     }

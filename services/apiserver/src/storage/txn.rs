@@ -91,6 +91,10 @@ impl Transaction {
             if let Some(revision) = self.already_done(&current, revision) {
                 return Ok(Outcome::Written(revision));
             }
+            let read = |key, revision| read_at(client, key, revision, deadline);
+            if let Some(revision) = self.updated_before(&current, read).await? {
+                return Ok(Outcome::Written(revision));
+            }
             if let Some(found) = self.created_before(&current) {
                 return Ok(Outcome::Moved { index: 0, current: Some(Box::new(found)) });
             }
@@ -128,6 +132,27 @@ impl Transaction {
             }
         }
         revision
+    }
+
+    /// The revision of our own update, if others have written over it since: the version that followed the expected one is
+    /// looked up in the key's history. Taken for a conflict, a patch would be applied twice.
+    async fn updated_before<F>(
+        &self,
+        current: &[Option<KeyValue>],
+        read_at: impl Fn(Bytes, i64) -> F,
+    ) -> Result<Option<i64>, Error>
+    where
+        F: Future<Output = Result<Option<KeyValue>, Error>>,
+    {
+        let Some(Change { expected: Some(expected @ 1..), value: Some(wanted), .. }) = self.changes.first() else {
+            return Ok(None);
+        };
+        let (mut version, mut following) = (current.first().cloned().flatten(), None);
+        while let Some(later) = version.filter(|kv| kv.mod_revision > *expected) {
+            version = read_at(later.key.clone(), later.mod_revision - 1).await?;
+            following = Some(later);
+        }
+        Ok(following.filter(|kv| kv.value == *wanted).map(|kv| kv.mod_revision))
     }
 
     /// What is there already of the object that the first change creates: who created it knows whether it was us, and
@@ -181,6 +206,19 @@ fn read(key: &str) -> RequestOp {
     RequestOp { request: Some(Op::RequestRange(range)) }
 }
 
+/// A key as it was at a revision.
+async fn read_at(client: &Client, key: Bytes, revision: i64, deadline: Instant) -> Result<Option<KeyValue>, Error> {
+    let asked = client.call(deadline, |mut member| {
+        let request = RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };
+        async move { member.kv.range(request).await }
+    });
+    match asked.await {
+        Ok(mut answered) => Ok(answered.answer.kvs.pop()),
+        Err(Error::Compacted) => Err(Error::StoreTimeout("what became of the write is compacted".to_owned())),
+        Err(error) => Err(error),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -224,5 +262,15 @@ mod tests {
         assert_eq!(request.compare.len(), 2);
         assert_eq!(request.compare[1].target_union, Some(TargetUnion::ModRevision(12)));
         assert_eq!(request.failure.len(), 2);
+    }
+
+    #[tokio::test]
+    async fn an_unanswered_update_is_found_below_later_ones() {
+        let history = [kv("old", 5), kv("x", 7), kv("y", 8), kv("z", 11)];
+        let read = |_, at| std::future::ready(Ok(history.iter().flatten().rfind(|kv| kv.mod_revision <= at).cloned()));
+        for (ours, written) in [("x", Some(7)), ("y", None), ("other", None)] {
+            let found = Transaction::of(change(5, Some(ours))).updated_before(&history[3..], read).await;
+            assert_eq!(found.unwrap(), written, "{ours}");
+        }
     }
 }

@@ -19,9 +19,7 @@ pub(super) struct Admission<'a> {
     context: &'a Context,
     request: &'a Request,
     kind: &'a Arc<Kind>,
-    /// What the body is to replace.
-    old: Option<&'a Value>,
-    /// CreateOptions or UpdateOptions, as an object.
+    /// CreateOptions, as an object.
     options: Value,
 }
 
@@ -34,19 +32,7 @@ impl Subresources {
         kind: &'a Arc<Kind>,
     ) -> Result<Admission<'a>, Status> {
         let options = WriteOptions::read(request, "CreateOptions")?.object("CreateOptions");
-        Ok(Admission { chain: &self.inner.chain, context, request, kind, old: None, options })
-    }
-
-    /// The admission of what is to replace `old`.
-    pub(super) fn admission_of_update<'a>(
-        &'a self,
-        context: &'a Context,
-        request: &'a Request,
-        kind: &'a Arc<Kind>,
-        old: &'a Value,
-    ) -> Result<Admission<'a>, Status> {
-        let options = WriteOptions::read(request, "UpdateOptions")?.object("UpdateOptions");
-        Ok(Admission { chain: &self.inner.chain, context, request, kind, old: Some(old), options })
+        Ok(Admission { chain: &self.inner.chain, context, request, kind, options })
     }
 }
 
@@ -74,12 +60,12 @@ impl Admission<'_> {
         Attributes {
             context: self.context,
             kind: self.kind,
-            operation: if self.old.is_some() { Operation::Update } else { Operation::Create },
+            operation: Operation::Create,
             subresource: &info.subresource,
             namespace: &info.namespace,
             name: &info.name,
             object: Some(body),
-            old: self.old,
+            old: None,
             options: &self.options,
             dry_run: is_dry_run(self.request),
             reinvocation: Reinvocation::default(),

@@ -14,12 +14,13 @@ use trireme_machinery::{meta, names, time};
 use super::{Subresources, done, is_dry_run};
 use crate::contract::{Context, Request};
 use crate::input::decode;
-use crate::pipeline::Answer;
+use crate::pipeline::{Answer, match_namespace, precondition_failed};
 
 impl Subresources {
     pub(super) async fn bind(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<Answer, Status> {
         let info = &request.info;
         let mut binding = decode::body(context, &self.inner.bodies.binding, request)?;
+        match_namespace(&mut binding, &info.namespace)?;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut binding).await?;
         let name = if info.name.is_empty() { meta::name(&binding).to_owned() } else { info.name.clone() };
@@ -29,8 +30,9 @@ impl Subresources {
         check(&binding)?;
         admission.validate(&mut binding).await?;
         let (uid, version) = (meta::uid(&binding).to_owned(), meta::resource_version(&binding).to_owned());
+        let found = self.inner.objects.find(&self.inner.pods, &info.namespace, &name).await?;
         let mut change = |pod: &mut Value| {
-            precondition(pod, &name, &uid, &version)?;
+            precondition(pod, &found.key, &uid, &version)?;
             assign(pod, &binding, context.now)
                 .map_err(|why| Status::conflict(&GroupResource::new("", "pods/binding"), &name, why))
         };
@@ -65,10 +67,10 @@ fn check(binding: &Value) -> Result<(), Status> {
     if errors.is_empty() { Ok(()) } else { Err(Status::failure(500, Reason::Unknown, field::aggregate(&errors))) }
 }
 
-fn precondition(pod: &Value, name: &str, uid: &str, version: &str) -> Result<(), Status> {
+fn precondition(pod: &Value, key: &str, uid: &str, version: &str) -> Result<(), Status> {
     let refuse = |what: &str, wanted: &str, found: &str| {
-        let why = format!("Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {found}");
-        Err(Status::conflict(&GroupResource::new("", "pods"), name, why))
+        let why = precondition_failed(key, what, wanted, found);
+        Err(Status::conflict(&GroupResource::new("", "pods"), meta::name(pod), why))
     };
     if !uid.is_empty() && uid != meta::uid(pod) {
         return refuse("UID", uid, meta::uid(pod));

@@ -32,7 +32,9 @@ impl Connect for Subresources {
         let stream = matches!(info.subresource.as_str(), "exec" | "attach" | "portforward");
         let stream = info.resource == "pods" && stream && matches!(info.verb.as_str(), "get" | "create");
         let proxy = info.subresource == "proxy" && matches!(info.resource.as_str(), "nodes" | "pods" | "services");
-        let own = info.group.is_empty() && info.version == "v1" && (stream || proxy);
+        // No right in a namespace reaches a node.
+        let in_scope = info.namespace.is_empty() == (info.resource == "nodes");
+        let own = info.group.is_empty() && info.version == "v1" && in_scope && (stream || proxy);
         own || self.inner.aggregation.behind(&info.path).is_some()
     }
 

@@ -6,38 +6,46 @@ use serde_json::{Value, json};
 use trireme_kinds::Kind;
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::labels::Selector;
+use trireme_machinery::path::Path;
 use trireme_machinery::status::{Reason, Status, cause};
-use trireme_machinery::{conditions, meta, time};
+use trireme_machinery::{conditions, field, meta, time, tree};
 
 use super::binding::set_condition;
-use super::{Subresources, done, is_dry_run};
+use super::{Subresources, done};
 use crate::contract::{Context, Request};
 use crate::input::decode;
 use crate::input::options::DeleteOptions;
-use crate::pipeline::{Answer, check_preconditions};
+use crate::pipeline::{Answer, check_preconditions, match_namespace};
 
 /// How often a write that lost a race is tried again.
 const TRIES: usize = 20;
 /// How many evicted Pods a budget may still wait for.
 const MOST_DISRUPTED: usize = 2000;
+/// The condition of a budget that has room.
+const ALLOWED: &str = "DisruptionAllowed";
+/// The option that deletes what can't be read.
+const UNSAFE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 const REFUSED: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
 impl Subresources {
     pub(super) async fn evict(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<Answer, Status> {
         let info = &request.info;
         let mut eviction = decode::body(context, &self.inner.bodies.eviction, request)?;
+        match_namespace(&mut eviction, &info.namespace)?;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut eviction).await?;
         if meta::name(&eviction) != info.name {
             return Err(Status::bad_request("name in URL does not match name in Eviction object"));
         }
-        admission.validate(&mut eviction).await?;
-        let mut options =
-            eviction.get("deleteOptions").filter(|options| !options.is_null()).cloned().unwrap_or_else(|| json!({}));
-        let dry_run = is_dry_run(request) || options["dryRun"].as_array().is_some_and(|list| !list.is_empty());
-        if dry_run {
-            options["dryRun"] = json!(["All"]);
+        if eviction["deleteOptions"][UNSAFE] == true {
+            let at = Path::new("deleteOptions").child(UNSAFE);
+            let error = field::invalid(&at, &true, "can not be set for pod eviction, try after removing the option");
+            return Err(Status::invalid(&kind.gvk_at("eviction"), &info.name, vec![error]));
         }
+        let options = delete_options(&eviction, request)?;
+        admission.validate(&mut eviction).await?;
+        // Options that the deletion will refuse cost no budget.
+        let dry_run = DeleteOptions::from_value(&options)?.dry_run;
         let (pinned, wanted) = (is_pinned(&options), preconditions(&options));
         let mut lost = None;
         for _ in 0..TRIES {
@@ -67,7 +75,8 @@ impl Subresources {
     /// as long as it stays unready.
     async fn spend(&self, context: &Context, pod: &Value, dry_run: bool) -> Result<Option<String>, Status> {
         let namespace = meta::namespace(pod);
-        let budgets = self.inner.objects.reader().list(&self.inner.budgets, Some(namespace));
+        // Not as the cache has them: a budget protects from the moment that it is made.
+        let budgets = self.inner.objects.list(&self.inner.budgets, namespace).await?;
         let mut matching = budgets.iter().map(|budget| budget.value()).filter(|budget| selects(budget, pod));
         let Some(budget) = matching.next() else { return Ok(None) };
         if matching.next().is_some() {
@@ -83,15 +92,8 @@ impl Subresources {
                 return Ok(Some(name));
             }
         }
-        let pod_name = meta::name(pod).to_owned();
         let now = time::format(context.now);
-        let mut change = |budget: &mut Value| {
-            check(budget)?;
-            let allowed = budget["status"]["disruptionsAllowed"].as_i64().unwrap_or(0) - 1;
-            budget["status"]["disruptionsAllowed"] = json!(allowed);
-            budget["status"]["disruptedPods"][&pod_name] = json!(now);
-            Ok(())
-        };
+        let mut change = |budget: &mut Value| decrement(budget, meta::name(pod), &now);
         if dry_run {
             change(&mut budget.clone())?;
             return Ok(None);
@@ -129,6 +131,38 @@ impl Subresources {
         }
         self.inner.objects.delete(context, &self.inner.pods, namespace, name, &options).await.map(|_| ())
     }
+}
+
+/// The options of the deletion: the Eviction's, with the request's dry run.
+fn delete_options(eviction: &Value, request: &Request) -> Result<Value, Status> {
+    let mut options = Value::Object(eviction["deleteOptions"].as_object().cloned().unwrap_or_default());
+    let asked: Vec<_> = request.params("dryRun").collect();
+    let own: Vec<_> = tree::items(&eviction["deleteOptions"]["dryRun"]).filter_map(Value::as_str).collect();
+    if own.is_empty() {
+        options["dryRun"] = json!(asked);
+    } else if !asked.is_empty() && asked != own {
+        let (asked, own) = (asked.join(" "), own.join(" "));
+        let why = format!("Non-matching dry-run options in request and content: [{asked}] and [{own}]");
+        return Err(Status::failure(500, Reason::Unknown, why));
+    }
+    Ok(options)
+}
+
+/// Notes a Pod's disruption in a budget that has room for it. By upstream's `checkAndDecrement`.
+fn decrement(budget: &mut Value, pod: &str, now: &str) -> Result<(), Status> {
+    check(budget)?;
+    let left = budget["status"]["disruptionsAllowed"].as_i64().unwrap_or(0) - 1;
+    budget["status"]["disruptionsAllowed"] = json!(left);
+    budget["status"]["disruptedPods"][pod] = json!(now);
+    if left == 0 {
+        conditions::set(budget, ALLOWED, false, "InsufficientPods", "", now);
+        let observed = budget["status"]["observedGeneration"].clone();
+        let mut all = budget["status"]["conditions"].as_array_mut().into_iter().flatten();
+        if let Some(condition) = all.find(|condition| condition["type"] == ALLOWED) {
+            condition["observedGeneration"] = observed;
+        }
+    }
+    Ok(())
 }
 
 /// Whether the Pod is meant in one version alone.
@@ -196,7 +230,7 @@ fn check(budget: &Value) -> Result<(), Status> {
         return Ok(());
     }
     let conditions = status["conditions"].as_array().into_iter().flatten();
-    let condition = conditions.into_iter().find(|c| c["type"] == "DisruptionAllowed" && c["status"] == "False");
+    let condition = conditions.into_iter().find(|c| c["type"] == ALLOWED && c["status"] == "False");
     let text = |field: &str| condition.and_then(|c| c[field].as_str()).unwrap_or_default();
     let (current, desired) = (count("currentHealthy"), count("desiredHealthy"));
     let message = if !text("message").is_empty() && text("reason") == "SyncFailed" {

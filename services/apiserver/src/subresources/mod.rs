@@ -4,7 +4,6 @@
 //! |---|---|
 //! | [`binding`] | `pods/binding`, `bindings`: the scheduler's word |
 //! | [`eviction`] | `pods/eviction`, within the disruption budgets |
-//! | [`scale`] | `…/scale` of every kind that has one |
 //! | [`logs`] | `pods/log`, streamed from the kubelet |
 //! | [`connect`] | `pods/exec`, `attach`, `portforward`: bytes both ways, untouched |
 //! | [`proxy`] | `nodes/proxy`, `pods/proxy`, `services/proxy` |
@@ -16,7 +15,7 @@
 //! | [`admitted`] | what plugins make of that which is stored nowhere |
 //!
 //! Reviews and TokenRequests are dispatched from here to [`crate::auth::reviews`] and [`crate::tokens`]. What is left
-//! (`status`, `ephemeralcontainers`, `resize`, `finalize`, `approval`) is an update with other rules, which the engine makes.
+//! (`status`, `scale`, `ephemeralcontainers`, `resize`, `finalize`, `approval`) is an update with other rules, which the engine makes.
 
 mod admitted;
 mod aggregated;
@@ -28,7 +27,6 @@ mod links;
 pub(crate) mod logs;
 mod onward;
 pub(crate) mod proxy;
-pub(crate) mod scale;
 mod streams;
 
 use std::sync::Arc;
@@ -140,9 +138,6 @@ impl Subresources {
             ("", "pods", "eviction", "create") => self.evict(context, request, &kind).await,
             ("", "pods", "log", "get") => self.logs(request).await,
             ("", "serviceaccounts", "token", "create") => self.token(context, request, &kind).await,
-            (_, _, "scale", "get" | "update" | "patch") if kind.scale.is_some() => {
-                self.scale(context, request, &kind).await
-            }
             (_, _, "", "create") if kind.storage.is_empty() && Reviews::know(&kind.kind) => {
                 self.review(context, request, &kind).await
             }
@@ -156,7 +151,7 @@ impl Subresources {
         match_namespace(&mut review, namespace)?;
         dedup_owners(context, &mut review, false);
         // Who asked owns the question; the answer is nobody's.
-        track_answered(context, kind, &mut review, request)?;
+        track_answered(context, kind, &mut review, request).await?;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut review).await?;
         dedup_owners(context, &mut review, true);

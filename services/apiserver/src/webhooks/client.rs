@@ -10,6 +10,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
+use trireme_machinery::codec::deep;
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
 use trireme_service::tls::{Https, HttpsConnector, Identity, any_server, client_config_with};
@@ -84,7 +85,7 @@ impl Clients {
         tell: bool,
     ) -> Result<T, String> {
         let body = self.answer(target, body, deadline, tell).await.map_err(|failure| failure.why)?;
-        serde_json::from_slice(&body).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))
+        deep::from_slice(&body).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))
     }
 
     /// The same without a look at the answer.

@@ -7,9 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value as Json;
 use trireme_cel::{Key, List, ListKind, Map, Value, escape, from_json};
-use trireme_machinery::{duration, time};
+use trireme_machinery::time;
 
-use crate::apiextensions::Props;
+use crate::apiextensions::{Props, formats};
 
 /// The value that `json` is by its schema: texts of some formats are times and bytes, and fields go by their escaped names. It has
 /// passed the schema's other checks; what does not fit all the same stays as it is.
@@ -55,7 +55,7 @@ fn kind(props: &Props) -> ListKind {
 fn formatted(format: &str, text: &str) -> Option<Value> {
     match format {
         "byte" => STANDARD.decode(text).ok().map(|bytes| Value::Bytes(bytes.into())),
-        "duration" => duration::parse(text).ok().map(Value::Duration),
+        "duration" => formats::duration(text).map(Value::Duration),
         "date" => time::parse(&format!("{text}T00:00:00Z")).ok().map(Value::Timestamp),
         "date-time" => time::parse(text).ok().map(Value::Timestamp),
         _ => None,

@@ -22,7 +22,7 @@ mod volumes;
 
 pub(crate) use affinity::{node_selector, tolerations};
 pub(crate) use resources::{
-    container_resource_name, limit_resource_name, quantity_value, quota_resource_name, resource_name,
+    container_resource_name, is_huge_page, is_native_resource, limit_resource_name, quantity_value, quota_resource_name,
 };
 pub(crate) use volumes::{access_modes, claim_spec, persistent_sources};
 

@@ -44,12 +44,12 @@ const INTEGER: [&str; 8] = [
     "services.nodeports",
 ];
 
-fn is_huge_page(resource: &str) -> bool {
+pub(crate) fn is_huge_page(resource: &str) -> bool {
     resource.starts_with("hugepages-")
 }
 
 /// Resources of Kubernetes itself: without a prefix, or with its own.
-fn is_native_resource(resource: &str) -> bool {
+pub(crate) fn is_native_resource(resource: &str) -> bool {
     !resource.contains('/') || resource.split('/').next().is_some_and(|p| p.contains("kubernetes.io"))
 }
 
@@ -69,7 +69,7 @@ fn is_integer(resource: &str) -> bool {
 }
 
 /// Whether a short name is a resource that Kubernetes knows.
-pub(crate) fn resource_name(resource: &str, at: &Path, errors: &mut ErrorList) -> bool {
+fn resource_name(resource: &str, at: &Path, errors: &mut ErrorList) -> bool {
     let wrong = names::is_qualified_name(resource);
     let fine = wrong.is_empty();
     errors.extend(wrong.into_iter().map(|m| field::invalid(at, resource, m)));

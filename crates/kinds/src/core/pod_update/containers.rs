@@ -7,10 +7,26 @@ use trireme_machinery::path::Path;
 use super::{MIRROR, annotations, same, take};
 use crate::cells;
 use crate::check::Node;
-use crate::core::{pod_spec, qos};
+use crate::core::{pod_create, pod_spec, qos};
+use crate::hooks::Context;
 use crate::internal::difference;
+use crate::strategy::{reset, reset_metadata};
 
 const ONLY_RESOURCES: &str = "only cpu and memory resources are mutable";
+
+/// Keeps of an update through `ephemeralcontainers` nothing but these.
+pub(crate) fn prepare_ephemeral_containers(new: &mut Value, old: &Value, _: &Context<'_>) {
+    let mut spec = old["spec"].clone();
+    take(&mut spec, &new["spec"], "ephemeralContainers");
+    only_spec(new, old, spec);
+}
+
+/// Makes the new Pod the old one with this spec.
+fn only_spec(new: &mut Value, old: &Value, spec: Value) {
+    new["spec"] = spec;
+    reset(new, old, &["status"]);
+    reset_metadata(new, old);
+}
 
 /// Of an update through `ephemeralcontainers`: such containers may be added, and none changed.
 pub(crate) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
@@ -41,11 +57,11 @@ pub(crate) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
 }
 
 /// Keeps of an update through `resize` what it may change: the resources of containers and of the Pod.
-pub(crate) fn prepare_resize(new: &mut Value, old: &Value) {
-    let mut kept = old.clone();
+pub(crate) fn prepare_resize(new: &mut Value, old: &Value, _: &Context<'_>) {
+    let mut spec = old["spec"].clone();
     for list in ["containers", "initContainers"] {
         let asked = cells::list(&new["spec"], list);
-        let Some(containers) = kept["spec"].get_mut(list).and_then(Value::as_array_mut) else {
+        let Some(containers) = spec.get_mut(list).and_then(Value::as_array_mut) else {
             if asked.is_empty() {
                 continue;
             }
@@ -60,9 +76,11 @@ pub(crate) fn prepare_resize(new: &mut Value, old: &Value) {
             take(container, asked, "resizePolicy");
         }
     }
-    take(&mut kept["spec"], &new["spec"], "resources");
-    kept["metadata"] = new["metadata"].clone();
-    *new = kept;
+    if !new["spec"]["resources"].is_null() {
+        take(&mut spec, &new["spec"], "resources");
+    }
+    pod_create::pod_level_resources(&mut spec);
+    only_spec(new, old, spec);
 }
 
 /// Of an update through `resize`.
@@ -132,11 +150,7 @@ pub(crate) fn resize(new: &Value, old: &Value) -> ErrorList {
         }
     }
     if was.has("resources") {
-        if is.has("resources") {
-            resized(&is.get("resources"), &was.get("resources"), "pod-level resource ", &mut errors);
-        } else {
-            errors.push(field::forbidden(&is.path.child("resources"), "pod-level resources cannot be removed"));
-        }
+        resized(&is.get("resources"), &was.get("resources"), "pod-level resource ", &mut errors);
     }
     errors
 }

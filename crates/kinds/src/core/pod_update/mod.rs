@@ -9,16 +9,16 @@ use serde_json::{Map, Value};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
+use super::pod_create::APP_ARMOR;
 use super::pod_spec;
 use crate::cells;
 use crate::check::Node;
 use crate::internal::difference;
 
-pub(crate) use containers::{ephemeral_containers, prepare_resize, resize};
+pub(crate) use containers::{ephemeral_containers, prepare_ephemeral_containers, prepare_resize, resize};
 pub(crate) use status::status;
 
 const MIRROR: &str = "kubernetes.io/config.mirror";
-const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 const UPDATABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,\
                          `spec.tolerations` (only additions to existing tolerations),\
                          `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";

@@ -10,6 +10,7 @@ use trireme_machinery::go;
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
+use super::pod_create::{APP_ARMOR, app_armor_profile};
 use crate::check::Node;
 
 /// What to use instead of a label of Nodes that is on its way out.
@@ -39,7 +40,6 @@ const OLD_ANNOTATIONS: [(&str, &str); 3] = [
 
 const SECCOMP_OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const SECCOMP_OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
-const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 const USE_SECCOMP_PROFILE: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 const NULL_SELECTOR: &str = "a null labelSelector results in matching no pod";
 
@@ -114,7 +114,8 @@ fn containers<'a>(spec: &Node<'a>) -> Vec<Node<'a>> {
     ["initContainers", "containers", "ephemeralContainers"].iter().flat_map(|key| spec.list(key)).collect()
 }
 
-fn old_label(key: &str) -> Option<&'static str> {
+/// What is said of a label of Nodes, if it is on its way out.
+pub(crate) fn old_label(key: &str) -> Option<&'static str> {
     OLD_NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, why)| *why)
 }
 
@@ -143,7 +144,8 @@ fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     }
 }
 
-fn expressions(term: &Node<'_>, values: bool, warnings: &mut Vec<String>) {
+/// Of the expressions of a term that selects Nodes; of their `values` too, if asked.
+pub(crate) fn expressions(term: &Node<'_>, values: bool, warnings: &mut Vec<String>) {
     for expression in term.list("matchExpressions") {
         let key = expression.str("key");
         if let Some(why) = old_label(key) {
@@ -202,11 +204,11 @@ fn of_container(
     if !security.has("seccompProfile") && annotations.has(&key) {
         say(warnings, &annotations.path.key(&key), USE_SECCOMP_PROFILE);
     }
-    let key = format!("{APPARMOR}{}", container.str("name"));
+    let key = format!("{APP_ARMOR}{}", container.str("name"));
     // A Pod's own annotations become fields.
     if !pod.path.is_nil() && !security.has("appArmorProfile") && annotations.has(&key) {
         let profile = spec.get("securityContext").get("appArmorProfile");
-        if !is_profile(&profile, annotations.str(&key)) {
+        if app_armor_profile(annotations.str(&key)).as_ref() != Some(profile.value) {
             let why = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
             say(warnings, &annotations.path.key(&key), why);
         }
@@ -224,19 +226,6 @@ fn of_container(
         }
     }
     hidden_variables(container, warnings);
-}
-
-/// Whether the Pod's own AppArmor profile is what the annotation asks for.
-fn is_profile(profile: &Node<'_>, annotation: &str) -> bool {
-    let (ty, name) = match annotation {
-        "unconfined" => ("Unconfined", None),
-        "runtime/default" => ("RuntimeDefault", None),
-        other => match other.strip_prefix("localhost/").filter(|name| !name.is_empty()) {
-            Some(name) => ("Localhost", Some(name)),
-            None => return false,
-        },
-    };
-    profile.str("type") == ty && profile.given("localhostProfile").map(|node| node.text()) == name
 }
 
 /// Variables that are set again without use of what they were.

@@ -86,7 +86,10 @@ impl Reader<'_> {
                 _ => Ok(Value::String(text(bytes(message, 3)?.unwrap_or_default())?)),
             },
             Shape::Any | Shape::Free => match bytes(message, 1)? {
-                Some(raw) if !raw.is_empty() => json::parse(raw).map(|parsed| parsed.value),
+                Some(raw) if !raw.is_empty() => match json::parse(raw)? {
+                    parsed if parsed.too_deep => Err(broken("exceeded max depth")),
+                    parsed => Ok(parsed.value),
+                },
                 _ => Ok(Value::Null),
             },
             // A list in a place where a message has to be: one that holds its items.

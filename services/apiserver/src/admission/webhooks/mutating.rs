@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use trireme_kinds::Kind;
+use trireme_machinery::codec::deep;
 use trireme_machinery::go::quote;
 use trireme_machinery::patch::json::Patch;
 use trireme_machinery::schema::decode::Strictness;
@@ -99,7 +100,7 @@ fn read_patch(verdict: &Verdict) -> Result<Option<Patch>, Refusal> {
         return Ok(None);
     }
     let refused = |why: String| Refusal::Unanswered(format!("received undecodable patch in webhook response: {why}"));
-    let patch: Value = serde_json::from_slice(&verdict.patch).map_err(|error| refused(error.to_string()))?;
+    let patch: Value = deep::from_slice(&verdict.patch).map_err(|error| refused(error.to_string()))?;
     if patch == json!([]) {
         return Ok(None);
     }

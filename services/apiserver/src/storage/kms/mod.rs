@@ -188,11 +188,13 @@ impl Kms {
         Ok([self.prefix.as_bytes(), &current.source.wrap(data)].concat().into())
     }
 
-    /// Opens what stands behind its prefix.
-    pub(crate) fn open(&self, store_key: &str, sealed: &[u8]) -> Result<Bytes, ValueError> {
+    /// Opens what stands behind its prefix, and says whether it is stale: sealed with a former key of the plugin, or without a
+    /// seed.
+    pub(crate) fn open(&self, store_key: &str, sealed: &[u8]) -> Result<(Bytes, bool), ValueError> {
         let (source, data) = Source::read(sealed).map_err(ValueError::Kms)?;
         let secret = self.secret(&source).ok_or(ValueError::Locked)?;
-        secret.open(store_key, &data).ok_or(ValueError::Sealed)
+        let is_current = self.current.load_full().is_some_and(|current| current.source.key_id == source.key_id);
+        Ok((secret.open(store_key, &data).ok_or(ValueError::Sealed)?, !is_current || !source.seed))
     }
 
     /// Has the plugin tell the key of what stands behind its prefix, if it is not known. A plugin that is known not to

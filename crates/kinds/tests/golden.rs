@@ -1,4 +1,4 @@
-//! Reads the record.
+//! The recorded documents of Kubernetes.
 
 use std::path::PathBuf;
 
@@ -22,10 +22,4 @@ fn folder() -> Option<PathBuf> {
 pub(crate) fn document(name: &str) -> Option<Value> {
     let text = std::fs::read_to_string(folder()?.join("documents").join(name)).unwrap();
     Some(serde_json::from_str(&text).unwrap())
-}
-
-/// The cases of a group.
-pub(crate) fn cases(group: &str) -> Option<Vec<Value>> {
-    let text = std::fs::read_to_string(folder()?.join("exchanges").join(format!("{group}.jsonl"))).unwrap();
-    Some(text.lines().map(|line| serde_json::from_str(&line.replace("${ns}", "golden-ns")).unwrap()).collect())
 }

@@ -1,0 +1,75 @@
+//! Kubernetes' own groups take only definitions that say whether its reviewers have seen them (KEP-2337).
+
+use serde_json::Value;
+use trireme_machinery::go::quote;
+use trireme_machinery::path::Path;
+use trireme_machinery::{conditions, field, tree};
+
+const ANNOTATION: &str = "api-approved.kubernetes.io";
+const POLICY: &str = "https://github.com/kubernetes/enhancements/pull/1111";
+
+/// What the annotation amounts to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Approval {
+    Approved,
+    Unapproved,
+    Missing,
+    Invalid,
+}
+
+/// What is wrong with the annotation. An update may leave it as wrong as it was.
+pub(super) fn validate(new: &Value, old: Option<&Value>) -> Option<field::Error> {
+    let approval = Approval::of(new).filter(|approval| old.and_then(Approval::of) != Some(*approval))?;
+    let (at, text) = (Path::new("metadata").child("annotations").key(ANNOTATION), annotation(new));
+    let (_, why) = approval.explain(text);
+    match approval {
+        Approval::Missing => Some(field::required(&at, why)),
+        Approval::Invalid => Some(field::invalid(&at, text, why)),
+        Approval::Approved | Approval::Unapproved => None,
+    }
+}
+
+/// Says in a condition whether a definition of a protected group is approved.
+pub(super) fn set_condition(definition: &mut Value, now: &str) {
+    let Some(approval) = Approval::of(definition) else { return };
+    let (reason, message) = approval.explain(annotation(definition));
+    let holds = approval == Approval::Approved;
+    conditions::set(definition, "KubernetesAPIApprovalPolicyConformant", holds, reason, &message, now);
+}
+
+fn annotation(definition: &Value) -> &str {
+    tree::text(definition, &["metadata", "annotations", ANNOTATION])
+}
+
+/// Whether a text has a scheme and a host.
+fn is_url(text: &str) -> bool {
+    let host = text.split_once("://").and_then(|(_, rest)| rest.split(['/', '?']).next());
+    host.is_some_and(|host| !host.is_empty()) && !text.starts_with('/') && super::formats::fits("uri", text)
+}
+
+impl Approval {
+    /// None outside the protected groups.
+    fn of(definition: &Value) -> Option<Self> {
+        let group = format!(".{}", tree::text(definition, &["spec", "group"]));
+        (group.ends_with(".k8s.io") || group.ends_with(".kubernetes.io")).then(|| match annotation(definition) {
+            "" => Self::Missing,
+            text if text.starts_with("unapproved") => Self::Unapproved,
+            text if is_url(text) => Self::Approved,
+            _ => Self::Invalid,
+        })
+    }
+
+    /// The reason and the message for an annotation of this text.
+    fn explain(self, text: &str) -> (&'static str, String) {
+        let needed = format!("protected groups must have approval annotation \"{ANNOTATION}\"");
+        match self {
+            Self::Approved => ("ApprovedAnnotation", format!("approved in {text}")),
+            Self::Unapproved => ("UnapprovedAnnotation", format!("not approved: {}", quote(text))),
+            Self::Missing => ("MissingAnnotation", format!("{needed}, see {POLICY}")),
+            Self::Invalid => (
+                "InvalidAnnotation",
+                format!("{needed} with either a URL or a reason starting with \"unapproved\", see {POLICY}"),
+            ),
+        }
+    }
+}

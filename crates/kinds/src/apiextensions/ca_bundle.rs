@@ -1,0 +1,30 @@
+//! The certificates that a conversion webhook is trusted by.
+//!
+//! A definition may come with a placeholder that an injector replaces; it is established only then, and can't go back.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use trireme_machinery::path::Path;
+use trireme_machinery::{field, pem, tree};
+
+/// What is wrong with the bundle of a definition, if it has one.
+pub(super) fn validate(definition: &Value) -> Option<field::Error> {
+    let bundle = tree::text(definition, &["spec", "conversion", "webhook", "clientConfig", "caBundle"]);
+    let blocks = pem::blocks(&String::from_utf8_lossy(&STANDARD.decode(bundle).unwrap_or_default()));
+    let is_certificate = |block: &pem::Block| {
+        block.label == "CERTIFICATE"
+            && !block.has_headers
+            && x509_parser::parse_x509_certificate(&block.contents).is_ok()
+    };
+    if bundle.is_empty() || blocks.iter().any(is_certificate) {
+        return None;
+    }
+    let why = if blocks.is_empty() {
+        "unable to parse bytes as PEM block"
+    } else {
+        "no valid certificate authority data seen"
+    };
+    let at = Path::new("spec").child("conversion").child("webhookClientConfig").child("caBundle");
+    Some(field::invalid(&at, bundle, format!("unable to load root certificates: {why}")))
+}

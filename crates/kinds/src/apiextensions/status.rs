@@ -1,0 +1,137 @@
+//! What the API server says in a definition's status: which names it has, and whether its kind is served. Reasons and messages
+//! are those of upstream's naming and establishing controllers.
+
+use serde_json::Value;
+use trireme_machinery::go::quote;
+use trireme_machinery::{conditions, field, meta, tree};
+
+use super::{approval, ca_bundle, is_established};
+
+const OF_RESOURCES: &[&str] = &["plural", "singular", "shortNames"];
+const OF_KINDS: &[&str] = &["kind", "listKind"];
+/// Each of a definition's names, those that it competes with, and the reason if it is taken.
+const NAMES: [(&str, &[&str], &str); 5] = [
+    ("plural", OF_RESOURCES, "PluralConflict"),
+    ("singular", OF_RESOURCES, "SingularConflict"),
+    ("shortNames", OF_RESOURCES, "ShortNamesConflict"),
+    ("kind", OF_KINDS, "KindConflict"),
+    ("listKind", OF_KINDS, "ListKindConflict"),
+];
+
+/// Brings the status of a definition up to date, given `all` definitions. Once established, it stays so.
+pub fn settle(definition: &mut Value, all: &[Value], now: &str) {
+    let conflict = accept_names(definition, all);
+    match &conflict {
+        Some((reason, message)) => conditions::set(definition, "NamesAccepted", false, reason, message, now),
+        None => conditions::set(definition, "NamesAccepted", true, "NoConflicts", "no conflicts found", now),
+    }
+    if !is_established(definition) {
+        let (holds, reason, message) = if conflict.is_some() {
+            (false, "NotAccepted", "not all names are accepted")
+        } else if ca_bundle::validate(definition).is_some() {
+            (false, "InvalidCABundle", "The conversion webhook CABundle is invalid")
+        } else {
+            (true, "InitialNamesAccepted", "the initial names have been accepted")
+        };
+        conditions::set(definition, "Established", holds, reason, message, now);
+    }
+    approval::set_condition(definition, now);
+}
+
+/// Gives a definition each name that is free in its group. Answers the reason and the message of the last conflict.
+fn accept_names(definition: &mut Value, all: &[Value]) -> Option<(&'static str, String)> {
+    let is_rival = |other: &&Value| {
+        other["spec"]["group"] == definition["spec"]["group"] && meta::name(other) != meta::name(definition)
+    };
+    let rivals: Vec<&Value> = all.iter().filter(is_rival).map(|other| &other["status"]["acceptedNames"]).collect();
+    let (wanted, held) = (&definition["spec"]["names"], &definition["status"]["acceptedNames"]);
+    let (mut accepted, mut conflict) = (wanted.clone(), None);
+    for (key, competing, reason) in NAMES {
+        let is_taken = |name: &&str| {
+            let has = |names: &Value, key: &str| each(&names[key]).any(|known| known == *name);
+            !has(held, key) && rivals.iter().any(|rival| competing.iter().any(|key| has(rival, key)))
+        };
+        let taken = each(&wanted[key]).filter(is_taken);
+        let refusals: Vec<String> = taken.map(|name| format!("{} is already in use", quote(name))).collect();
+        if !refusals.is_empty() {
+            conflict = Some((reason, field::aggregate(&refusals)));
+            match held.get(key) {
+                Some(name) => tree::set(&mut accepted, &[key], name.clone()),
+                None => _ = tree::remove(&mut accepted, &[key]),
+            }
+        }
+    }
+    tree::set(definition, &["status", "acceptedNames"], accepted);
+    conflict
+}
+
+/// A name, or those of a list.
+fn each(names: &Value) -> impl Iterator<Item = &str> {
+    tree::items(names).chain([names]).filter_map(Value::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn definition(name: &str, names: &Value) -> Value {
+        json!({"metadata": {"name": name}, "spec": {"group": "example.com", "names": names}})
+    }
+
+    fn said<'a>(definition: &'a Value, ty: &str) -> [&'a str; 3] {
+        ["status", "reason", "message"].map(|key| tree::text(conditions::find(definition, ty).unwrap(), &[key]))
+    }
+
+    #[test]
+    fn names_are_accepted_one_by_one() {
+        let mut all = [definition("first", &json!({"plural": "a", "shortNames": ["b"], "kind": "A"}))];
+        settle(&mut all[0], &[], "t1");
+        for (key, name, reason, message) in [
+            ("plural", json!("b"), "PluralConflict", r#""b" is already in use"#),
+            ("singular", json!("a"), "SingularConflict", r#""a" is already in use"#),
+            (
+                "shortNames",
+                json!(["a", "b", "c"]),
+                "ShortNamesConflict",
+                r#"["a" is already in use, "b" is already in use]"#,
+            ),
+            ("kind", json!("A"), "KindConflict", r#""A" is already in use"#),
+            ("listKind", json!("A"), "ListKindConflict", r#""A" is already in use"#),
+        ] {
+            let mut names = json!({"plural": "xs", "singular": "x", "kind": "X", "categories": ["a"]});
+            names[key] = name;
+            let mut second = definition("second", &names);
+            settle(&mut second, &all, "t2");
+            assert_eq!(said(&second, "NamesAccepted"), ["False", reason, message]);
+            assert_eq!(said(&second, "Established"), ["False", "NotAccepted", "not all names are accepted"]);
+            tree::remove(&mut names, &[key]);
+            assert_eq!(second["status"]["acceptedNames"], names);
+            let before = second.clone();
+            settle(&mut second, &all, "t3");
+            assert_eq!(second, before, "what holds is not said again");
+        }
+    }
+
+    #[test]
+    fn a_placeholder_for_certificates_keeps_a_definition_waiting() {
+        let mut waiting = definition("a", &json!({"plural": "a"}));
+        waiting["spec"]["conversion"] = json!({"webhook": {"clientConfig": {"caBundle": "Cg=="}}});
+        settle(&mut waiting, &[], "t1");
+        assert_eq!(said(&waiting, "Established")[..2], ["False", "InvalidCABundle"]);
+    }
+
+    #[test]
+    fn a_protected_group_says_whether_it_is_approved() {
+        for (text, condition) in [
+            ("https://a.example/1", ["True", "ApprovedAnnotation", "approved in https://a.example/1"]),
+            ("unapproved, a test", ["False", "UnapprovedAnnotation", r#"not approved: "unapproved, a test""#]),
+        ] {
+            let metadata = json!({"annotations": {"api-approved.kubernetes.io": text}});
+            let mut definition = json!({"metadata": metadata, "spec": {"group": "a.k8s.io", "names": {}}});
+            settle(&mut definition, &[], "t1");
+            assert_eq!(said(&definition, "KubernetesAPIApprovalPolicyConformant"), condition);
+        }
+    }
+}

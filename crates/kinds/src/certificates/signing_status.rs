@@ -1,0 +1,144 @@
+//! Who may say what of a CertificateSigningRequest: an approver gives the verdict, a signer the certificate, and neither is
+//! ever taken back. They are two subresources so that they can be two permissions.
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::{conditions, pem, time, tree};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+use super::pod_certificate_asked::decoded;
+use crate::check::Node;
+use crate::hooks::Context;
+use crate::strategy::Strategy;
+
+const CONDITIONS: &[&str] = &["status", "conditions"];
+const VERDICTS: [&str; 2] = ["Approved", "Denied"];
+
+/// What an approver may do (upstream's `csrApprovalStrategy`).
+pub(super) fn approval() -> Strategy {
+    Strategy::checked(validate_approval).resets(&["spec"]).resets(&["status", "certificate"]).prepared_by(fill_times)
+}
+
+/// What a signer may do (upstream's `csrStatusStrategy`).
+pub(super) fn status() -> Strategy {
+    Strategy::checked(validate_status).never_owns(CONDITIONS).prepared_by(|new, old, ctx| {
+        keep_verdict(new, old);
+        fill_times(new, old, ctx);
+    })
+}
+
+/// The PEM blocks in a field of bytes.
+pub(super) fn pem_blocks(bytes: &Node<'_>) -> Vec<pem::Block> {
+    pem::blocks(&String::from_utf8_lossy(&decoded(bytes)))
+}
+
+fn conditions_mut(request: &mut Value) -> impl Iterator<Item = &mut Value> {
+    tree::get_mut(request, CONDITIONS).and_then(Value::as_array_mut).into_iter().flatten()
+}
+
+fn count(request: &Value, ty: &str) -> usize {
+    tree::list(request, CONDITIONS).iter().filter(|condition| condition["type"] == ty).count()
+}
+
+/// A changed verdict is put back; one that comes or goes is left for validation to refuse.
+fn keep_verdict(new: &mut Value, old: &Value) {
+    for ty in VERDICTS {
+        let verdict = conditions_mut(new).find(|condition| condition["type"] == ty);
+        if let (Some(verdict), Some(before)) = (verdict, conditions::find(old, ty)) {
+            verdict.clone_from(before);
+        }
+    }
+}
+
+fn fill_times(new: &mut Value, old: &Value, ctx: &Context<'_>) {
+    let now = time::format(ctx.now);
+    for condition in conditions_mut(new) {
+        let before = conditions::find(old, tree::text(condition, &["type"]));
+        let unchanged = before.filter(|before| before["status"] == condition["status"]);
+        let since = unchanged.and_then(|before| before["lastTransitionTime"].as_str()).unwrap_or(&now);
+        for (key, time) in [("lastUpdateTime", now.as_str()), ("lastTransitionTime", since)] {
+            if condition[key].is_null() {
+                tree::set(condition, &[key], time);
+            }
+        }
+    }
+}
+
+fn validate_approval(new: &Value, old: &Value, errors: &mut ErrorList) {
+    let status = Node::of(new, "status");
+    validate_conditions(&status, errors);
+    for ty in ["Approved", "Denied", "Failed"].into_iter().filter(|ty| count(new, ty) < count(old, ty)) {
+        let why = format!("updates may not remove a condition of type {ty:?}");
+        errors.push(field::forbidden(&status.path.child("conditions"), why));
+    }
+}
+
+fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
+    validate_approval(new, old, errors);
+    let (is, was) = (Node::of(new, "status"), Node::of(old, "status"));
+    for ty in VERDICTS.into_iter().filter(|ty| count(new, ty) > count(old, ty)) {
+        is.forbidden("conditions", &format!("updates may not add a condition of type {ty:?}"), errors);
+    }
+    let certificate = is.get("certificate");
+    if certificate.text() == was.str("certificate") {
+        return;
+    }
+    if !certificate.text().is_empty()
+        && let Err(why) = parse_chain(&pem_blocks(&certificate))
+    {
+        errors.push(field::invalid(&certificate.path, "<certificate data>", why));
+    }
+    if !was.is_empty("certificate") {
+        errors.push(field::forbidden(&certificate.path, "updates may not modify existing certificate content"));
+    }
+}
+
+fn parse_chain(blocks: &[pem::Block]) -> Result<(), String> {
+    if blocks.is_empty() {
+        return Err("must contain at least one CERTIFICATE PEM block".to_owned());
+    }
+    for block in blocks {
+        if block.label != "CERTIFICATE" {
+            return Err(format!("only CERTIFICATE PEM blocks are allowed, found {:?}", block.label));
+        }
+        if block.has_headers {
+            return Err("no PEM block headers are permitted".to_owned());
+        }
+        let mut rest = block.contents.as_slice();
+        if rest.is_empty() {
+            return Err("found CERTIFICATE PEM block containing 0 certificates".to_owned());
+        }
+        while !rest.is_empty() {
+            (rest, _) = X509Certificate::from_der(rest).map_err(|_| "x509: malformed certificate")?;
+        }
+    }
+    Ok(())
+}
+
+fn validate_conditions(status: &Node<'_>, errors: &mut ErrorList) {
+    let mut seen: HashSet<&str> = HashSet::new();
+    for condition in status.list("conditions") {
+        condition.required("type", errors);
+        let ty = condition.str("type");
+        let allowed: &[&str] = match ty {
+            "Approved" | "Denied" | "Failed" => &["True"],
+            _ => &["False", "True", "Unknown"],
+        };
+        condition.required_one_of("status", allowed, errors);
+        let opposite = match ty {
+            "Approved" => "Denied",
+            "Denied" => "Approved",
+            _ => "",
+        };
+        if !opposite.is_empty() && seen.contains(&opposite) {
+            let why = "Approved and Denied conditions are mutually exclusive";
+            errors.push(field::invalid(&status.path.child("conditions"), ty, why));
+        }
+        if seen.contains(&ty) {
+            errors.push(field::duplicate(&condition.path.child("type"), ty));
+        }
+        seen.insert(ty);
+    }
+}

@@ -1,0 +1,108 @@
+//! What may change of a PersistentVolumeClaim (upstream's `ValidatePersistentVolumeClaimUpdate` and `…StatusUpdate`).
+
+use serde_json::Value;
+use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::path::Path;
+use trireme_machinery::quantity::Quantity;
+use trireme_machinery::{meta, names};
+
+use crate::check::{IMMUTABLE, Node, alike, immutable};
+use crate::internal::difference;
+use crate::strategy::reset;
+
+/// Names the storage class as it was done before there was a field for it.
+pub(super) const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
+const ATTRIBUTES_CLASS: &str = "volumeAttributesClassName";
+const RESIZE_STATES: [&str; 5] = [
+    "ControllerResizeInProgress",
+    "ControllerResizeInfeasible",
+    "NodeResizeInProgress",
+    "NodeResizeInfeasible",
+    "NodeResizePending",
+];
+
+/// A claim gets its volume and its class once. When it is bound its size and its class of attributes may change.
+pub(super) fn spec(new: &Value, old: &Value, errors: &mut ErrorList) {
+    let (is, was, status) = (Node::of(new, "spec"), Node::of(old, "spec"), Node::of(old, "status"));
+    let (mut after, mut before) = (is.value.clone(), was.value.clone());
+    if was.is_empty("volumeName") {
+        reset(&mut before, is.value, &["volumeName"]);
+    }
+    let [annotation, old_annotation] = [new, old].map(|claim| meta::annotation(claim, CLASS_ANNOTATION));
+    let gets_class = !was.has("storageClassName")
+        && is.has("storageClassName")
+        && old_annotation.is_none_or(|class| class == is.str("storageClassName"));
+    if gets_class {
+        reset(&mut after, was.value, &["storageClassName"]);
+    }
+    let moves_to_field = gets_class && annotation.is_none();
+    if !moves_to_field && annotation.unwrap_or_default() != old_annotation.unwrap_or_default() {
+        let at = Path::new("metadata").child("annotations").child(CLASS_ANNOTATION);
+        errors.push(field::invalid(&at, annotation.unwrap_or_default(), IMMUTABLE));
+    }
+    let [request, old_request] = [&is, &was].map(|spec| spec.get("resources").get("requests").get("storage"));
+    let size = |amount: &Node<'_>| amount.quantity().unwrap_or_else(Quantity::zero);
+    let is_bound = status.str("phase") == "Bound";
+    // The same size may be written in other units.
+    if is_bound || size(&request) == size(&old_request) {
+        reset(&mut after, was.value, &["resources", "requests", "storage"]);
+    }
+    if is_bound {
+        reset(&mut after, was.value, &[ATTRIBUTES_CLASS]);
+    }
+    if !alike(&after, &before) {
+        let why =
+            "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
+        let diff = difference("core.v1.PersistentVolumeClaimSpec", &before, &after);
+        errors.push(field::forbidden(&is.path, format!("{why}\n{diff}")));
+    }
+    // Who asked for more than can be had may ask for less, as long as the volume still grows.
+    if size(&request) < size(&old_request) && size(&request) <= size(&status.get("capacity").get("storage")) {
+        errors.push(field::forbidden(&request.path, "field can not be less than status.capacity"));
+    }
+    // Upstream names it without its parent.
+    immutable(&Node::root(is.value), &was, "volumeMode", errors);
+    let is_cleared = is.is_empty(ATTRIBUTES_CLASS) && is.value[ATTRIBUTES_CLASS] != was.value[ATTRIBUTES_CLASS];
+    if is_cleared && status.has("currentVolumeAttributesClassName") {
+        let to = if is.has(ATTRIBUTES_CLASS) { "empty string" } else { "nil" };
+        let why = format!("update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil");
+        errors.push(field::forbidden(&is.path.child(ATTRIBUTES_CLASS), why));
+    }
+}
+
+/// Of an update of the status.
+pub(super) fn status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    let status = Node::of(new, "status");
+    for (_, amount) in status.entries("capacity") {
+        nonnegative(&amount, errors);
+    }
+    let at = status.path.child("allocatedResourceStatuses");
+    for (resource, state) in status.entries("allocatedResourceStatuses") {
+        errors.extend(resource_name(resource, &at));
+        if !RESIZE_STATES.contains(&state.text()) {
+            errors.push(field::not_supported(&at, resource, RESIZE_STATES));
+        }
+    }
+    for (resource, amount) in status.entries("allocatedResources") {
+        let wrong = resource_name(resource, &status.path.child("allocatedResources"));
+        if wrong.is_empty() {
+            nonnegative(&amount, errors);
+        }
+        errors.extend(wrong);
+    }
+}
+
+fn nonnegative(amount: &Node<'_>, errors: &mut ErrorList) {
+    if let Some(quantity) = amount.quantity().filter(Quantity::is_negative) {
+        errors.push(field::invalid(&amount.path, &quantity.value(), "must be a valid resource quantity"));
+    }
+}
+
+/// Of Kubernetes' own resources a claim has `storage` only.
+fn resource_name(resource: &str, at: &Path) -> ErrorList {
+    let wrong = names::is_qualified_name(resource);
+    if wrong.is_empty() && super::pod_spec::is_native_resource(resource) && resource != "storage" {
+        return vec![field::not_supported(at, resource, ["storage"])];
+    }
+    wrong.into_iter().map(|why| field::invalid(at, resource, why)).collect()
+}

@@ -1,0 +1,67 @@
+//! What is wrong with the status of a Node (upstream's `ValidateNode` and `ValidateNodeUpdate`).
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+use trireme_machinery::field::{self, ErrorList};
+
+use super::pod_spec;
+use crate::check::Node;
+use crate::hooks::Context;
+use crate::{internal, strategy};
+
+const MAX_FEATURE: usize = 253;
+
+/// Dynamic configuration of kubelets is gone: no Node begins to tell of it.
+pub(super) fn prepare(new: &mut Value, old: &Value, _: &Context<'_>) {
+    if old["status"]["config"].is_null() {
+        strategy::reset(new, old, &["status", "config"]);
+    }
+}
+
+/// Of any status, that of a new Node too.
+pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
+    let status = Node::of(node, "status");
+    for key in ["capacity", "allocatable"] {
+        for (resource, _) in status.entries(key) {
+            pod_spec::quantity_value(resource, &status.get(key).get(resource), errors);
+        }
+    }
+    let mut previous = None;
+    for feature in status.list("declaredFeatures") {
+        let name = feature.text();
+        if previous == Some(name) {
+            errors.push(field::duplicate(&feature.path, name));
+        } else if previous > Some(name) {
+            errors.push(field::invalid(&feature.path, name, "list must be sorted alphabetically"));
+        }
+        feature.is_named(is_feature, errors);
+        previous = Some(name);
+    }
+}
+
+/// Of an update of the status.
+pub(super) fn validate_update(new: &Value, _: &Value, errors: &mut ErrorList) {
+    validate(new, errors);
+    let mut seen = HashSet::new();
+    for address in Node::of(new, "status").list("addresses") {
+        if !seen.insert((address.str("type"), address.str("address"))) {
+            let shown = internal::shown("core.v1.NodeAddress", address.value);
+            errors.push(field::duplicate(&address.path, address.value).showing(shown));
+        }
+    }
+}
+
+fn is_feature(name: &str) -> Vec<String> {
+    let is_word = |word: &str| word.starts_with(char::is_alphabetic) && word.chars().all(|c| c.is_ascii_alphanumeric());
+    if name.len() > MAX_FEATURE {
+        vec![format!("invalid feature name {name:?}: must be no more than {MAX_FEATURE} characters")]
+    } else if name.starts_with(char::is_uppercase) && name.split('/').all(is_word) {
+        Vec::new()
+    } else {
+        vec![format!(
+            "invalid feature name {name:?}: must start with an UpperCamelCase segment, with subsequent segments separated \
+             by '/' (e.g., MyFeature or MyFeature/mySubFeature), and contain only alphanumeric characters and slashes"
+        )]
+    }
+}

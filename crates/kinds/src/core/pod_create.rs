@@ -1,0 +1,105 @@
+//! What the spec of a new Pod gets after admission has changed it (upstream's `podStrategy.PrepareForCreate`).
+
+use serde_json::{Value, json};
+use trireme_machinery::{resources, tree};
+
+use super::pod_spec::is_huge_page;
+
+/// With the name of a container, the annotation that named its profile before there was a field for it.
+pub(super) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+const MAX_PROFILE: usize = 4095;
+
+/// Completes a new Pod.
+pub(super) fn complete(pod: &mut Value) {
+    let Some(mut spec) = pod.get_mut("spec").map(Value::take) else { return };
+    label_keys(&mut spec, &pod["metadata"]["labels"]);
+    app_armor(&mut spec, &pod["metadata"]["annotations"]);
+    pod_level_resources(&mut spec);
+    pod["spec"] = spec;
+}
+
+fn items_mut<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut [Value] {
+    tree::get_mut(value, path).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
+}
+
+/// `matchLabelKeys` and `mismatchLabelKeys` become part of the selectors beside them: schedulers read only those.
+fn label_keys(spec: &mut Value, labels: &Value) {
+    let merge = |term: &mut Value| {
+        for (keys, operator) in [("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")] {
+            for key in tree::texts(term, &[keys]) {
+                if let (Some(selector @ Value::Object(_)), Some(value)) =
+                    (term.get_mut("labelSelector"), labels.get(&key))
+                {
+                    let expression = json!({"key": key, "operator": operator, "values": [value]});
+                    tree::push(&mut selector["matchExpressions"], expression);
+                }
+            }
+        }
+    };
+    for which in ["podAffinity", "podAntiAffinity"] {
+        let required = items_mut(spec, &["affinity", which, "requiredDuringSchedulingIgnoredDuringExecution"]);
+        required.iter_mut().for_each(merge);
+        let preferred = items_mut(spec, &["affinity", which, "preferredDuringSchedulingIgnoredDuringExecution"]);
+        preferred.iter_mut().filter_map(|weighted| weighted.get_mut("podAffinityTerm")).for_each(merge);
+    }
+    items_mut(spec, &["topologySpreadConstraints"]).iter_mut().for_each(merge);
+}
+
+/// A container without a profile gets that of its annotation, unless it is the Pod's anyway.
+fn app_armor(spec: &mut Value, annotations: &Value) {
+    if annotations.is_null() || spec["os"]["name"] == "windows" {
+        return;
+    }
+    let of_pod = spec["securityContext"]["appArmorProfile"].clone();
+    for list in ["initContainers", "containers"] {
+        for container in items_mut(spec, &[list]) {
+            let annotation = annotations[format!("{APP_ARMOR}{}", tree::text(container, &["name"]))].as_str();
+            if let Some(profile) = annotation.and_then(app_armor_profile).filter(|profile| *profile != of_pod) {
+                tree::set_default(container, &["securityContext", "appArmorProfile"], profile);
+            }
+        }
+    }
+}
+
+/// The field that says what an annotation says, if that is a valid profile.
+pub(super) fn app_armor_profile(annotation: &str) -> Option<Value> {
+    match annotation {
+        "unconfined" => Some(json!({"type": "Unconfined"})),
+        "runtime/default" => Some(json!({"type": "RuntimeDefault"})),
+        other => {
+            let name = other.strip_prefix("localhost/")?;
+            let is_valid = (1..=MAX_PROFILE).contains(&name.len()) && name.trim() == name;
+            is_valid.then(|| json!({"type": "Localhost", "localhostProfile": name}))
+        }
+    }
+}
+
+/// A Pod that names some of its resources as a whole gets the others from its containers (`DefaultPodLevelResources`).
+pub(super) fn pod_level_resources(spec: &mut Value) {
+    let [mut requests, mut limits] = ["requests", "limits"].map(|which| resources::read(&spec["resources"][which]));
+    if requests.is_empty() && limits.is_empty() {
+        return;
+    }
+    // Where the Pod names no amount, these are the sums of its containers.
+    let [requested, limited] = ["requests", "limits"].map(|which| resources::of_pod(spec, which));
+    let is_compute = |name: &str| matches!(name, "cpu" | "memory");
+    let is_supported = |name: &str| is_compute(name) || is_huge_page(name);
+    limits.extend(limited.clone().into_iter().filter(|(name, _)| is_huge_page(name) && !requests.contains_key(name)));
+    requests.extend(requested.into_iter().filter(|(name, _)| is_compute(name)));
+    for (name, limit) in limits.iter().filter(|(name, _)| is_supported(name)) {
+        requests.entry(name.clone()).or_insert_with(|| limit.clone());
+    }
+    for (name, request) in requests.iter().filter(|(name, _)| is_supported(name)) {
+        let mut containers =
+            ["initContainers", "containers", "ephemeralContainers"].iter().flat_map(|list| tree::items(&spec[list]));
+        let all_limited = containers.all(|container| !container["resources"]["limits"][name].is_null());
+        if let Some(sum) = limited.get(name).filter(|_| all_limited) {
+            limits.entry(name.clone()).or_insert_with(|| request.max(sum).clone());
+        }
+    }
+    for (which, amounts) in [("requests", requests), ("limits", limits)] {
+        if !amounts.is_empty() {
+            tree::set(spec, &["resources", which], resources::write(&amounts));
+        }
+    }
+}

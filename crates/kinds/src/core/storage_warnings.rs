@@ -1,0 +1,58 @@
+//! What clients are warned of in a PersistentVolume or in a claim of one.
+
+use serde_json::Value;
+use trireme_machinery::meta;
+
+use super::claim_update::CLASS_ANNOTATION;
+use super::pod_warnings;
+use crate::check::Node;
+
+/// A source, what upstream calls it, since when it is deprecated and since when it does nothing.
+const REMOVED: [(&str, &str, &str, &str); 6] = [
+    ("cephfs", "cephfs", "1.28", "1.31"),
+    ("photonPersistentDisk", "photonPersistentDisk", "1.11", "1.16"),
+    ("scaleIO", "scaleIO", "1.16", "1.22"),
+    ("storageos", "storageOS", "1.22", "1.25"),
+    ("glusterfs", "glusterfs", "1.25", "1.26"),
+    ("rbd", "rbd", "1.28", "1.31"),
+];
+
+/// By upstream's `GetWarningsForPersistentVolume`.
+pub(super) fn of_volume(volume: &Value) -> Vec<String> {
+    let spec = Node::of(volume, "spec");
+    let mut warnings = Vec::from_iter(annotation(volume, CLASS_ANNOTATION, "1.8", "storageClassName"));
+    warnings.extend(annotation(volume, "volume.beta.kubernetes.io/mount-options", "1.31", "mountOptions"));
+    if spec.str("persistentVolumeReclaimPolicy") == "Recycle" {
+        let why = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning.";
+        warnings.push(format!("spec.persistentVolumeReclaimPolicy: {why}"));
+    }
+    for term in spec.get("nodeAffinity").get("required").list("nodeSelectorTerms") {
+        pod_warnings::expressions(&term, false, &mut warnings);
+    }
+    for (_, name, deprecated, removed) in REMOVED.iter().filter(|(source, ..)| spec.has(source)) {
+        warnings.push(format!("spec.{name}: deprecated in v{deprecated}, non-functional in v{removed}+"));
+    }
+    warnings
+}
+
+/// By upstream's `GetWarningsForPersistentVolumeClaim`.
+pub(super) fn of_claim(claim: &Value) -> Vec<String> {
+    let class = annotation(claim, CLASS_ANNOTATION, "1.8", "storageClassName");
+    class.into_iter().chain(of_claim_spec(&Node::of(claim, "spec"))).collect()
+}
+
+/// Of the spec of a claim, or of a template of claims.
+pub(crate) fn of_claim_spec(spec: &Node<'_>) -> Vec<String> {
+    let warning = |key: &str| {
+        let amounts = spec.get("resources").get(key);
+        let size = amounts.get("storage").quantity().filter(|size| !size.is_whole())?;
+        Some(format!("{}[storage]: fractional byte value \"{size}\" is invalid, must be an integer", amounts.path))
+    };
+    ["requests", "limits"].into_iter().filter_map(warning).collect()
+}
+
+/// Of an annotation whose place a field has taken.
+fn annotation(object: &Value, key: &str, since: &str, field: &str) -> Option<String> {
+    meta::annotation(object, key)?;
+    Some(format!("metadata.annotations[{key}]: deprecated since v{since}; use {field:?} attribute instead"))
+}

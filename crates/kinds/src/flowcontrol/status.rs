@@ -1,0 +1,24 @@
+//! The status that both kinds of the group have.
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+use trireme_machinery::field::{self, ErrorList};
+
+use crate::check::Node;
+use crate::strategy::Strategy;
+
+/// Nothing but conditions is written, each of a type of its own.
+pub(super) fn strategy() -> Strategy {
+    Strategy::checked(validate).resets(&["metadata"])
+}
+
+fn validate(new: &Value, _: &Value, errors: &mut ErrorList) {
+    let mut seen = HashSet::new();
+    for condition in Node::of(new, "status").list("conditions") {
+        if !seen.insert(condition.str("type")) {
+            errors.push(field::duplicate(&condition.path.child("type"), condition.str("type")));
+        }
+        condition.required("type", errors);
+    }
+}

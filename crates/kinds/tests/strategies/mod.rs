@@ -1,0 +1,76 @@
+//! What writes make of objects and what they refuse. Rules and words are those of upstream's `strategy.go` and
+//! `validation.go` of each kind.
+
+mod certificates;
+mod objects;
+mod status;
+
+use serde_json::{Value, json};
+use trireme_kinds::{Context, Kind, Registry};
+use trireme_machinery::schema::decode::Strictness;
+
+use crate::validation::with;
+
+const NOW: &str = "2026-01-02T00:00:00Z";
+const EARLIER: &str = "2026-01-01T00:00:00Z";
+
+/// An object after a write, and what was said of the write.
+struct Written {
+    kind: &'static Kind,
+    object: Value,
+    errors: Vec<String>,
+}
+
+fn context() -> Context<'static> {
+    Context::internal(NOW.parse().unwrap())
+}
+
+/// An object as if it were read from the store.
+fn stored(kind: &str, object: Value) -> Written {
+    let kind = Registry::builtin().iter().find(|known| known.kind == kind).unwrap();
+    let metadata =
+        json!({"name": "a", "namespace": kind.namespaced.then_some("n"), "uid": "u", "resourceVersion": "1"});
+    let (mut object, _) = kind.decode(with(&json!({"metadata": metadata}), &object), Strictness::Ignore).unwrap();
+    kind.default(&mut object);
+    Written { kind, object, errors: Vec::new() }
+}
+
+fn create(kind: &str, object: Value) -> Written {
+    let Written { kind, mut object, .. } = stored(kind, object);
+    kind.prepare_create(&mut object, &context());
+    let errors = kind.validate_create(&object, &context()).iter().map(ToString::to_string).collect();
+    Written { kind, object, errors }
+}
+
+impl Written {
+    fn patch(&self, subresource: &str, change: Value) -> Self {
+        let Self { kind, mut object, .. } = stored(&self.kind.kind, with(&self.object, &change));
+        kind.prepare_subresource(subresource, &mut object, &self.object, &context());
+        let errors = kind.validate_subresource(subresource, &object, &self.object, &context());
+        Self { kind, object, errors: errors.iter().map(ToString::to_string).collect() }
+    }
+
+    fn spec(&self, spec: Value) -> Self {
+        self.patch("", json!({"spec": spec}))
+    }
+
+    fn status(&self, status: Value) -> Self {
+        self.patch("status", json!({"status": status}))
+    }
+
+    #[track_caller]
+    fn accepted(self) -> Self {
+        assert!(self.errors.is_empty(), "{:?}", self.errors);
+        self
+    }
+
+    #[track_caller]
+    fn refused(&self, why: &str) {
+        assert!(self.errors.iter().any(|error| error.contains(why)), "no {why:?} in {:?}", self.errors);
+    }
+}
+
+/// Conditions that hold.
+fn holding(types: &[&str]) -> Value {
+    types.iter().map(|ty| json!({"type": ty, "status": "True"})).collect()
+}

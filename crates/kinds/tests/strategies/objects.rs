@@ -1,0 +1,140 @@
+//! Creation, updates, and the subresources of Pods.
+
+use serde_json::{Value, json};
+
+use super::{EARLIER, NOW, context, create, stored};
+
+fn containers(cpu: &str) -> Value {
+    json!([{"name": "c", "image": "i", "resources": {"limits": {"cpu": cpu}}}])
+}
+
+#[test]
+fn a_pods_subresources_change_no_metadata() {
+    let pod = create("Pod", json!({"spec": {"containers": containers("1")}})).accepted();
+    let change = json!({
+        "metadata": {"labels": {"a": "b"}, "annotations": {"a": "b"}, "finalizers": ["a/b"], "ownerReferences": [{}]},
+        "spec": {"containers": containers("2"), "ephemeralContainers": [{"name": "e", "image": "i"}]},
+    });
+    let mut metadata = pod.object["metadata"].clone();
+    metadata["generation"] = json!(2);
+    for (subresource, kept) in [("resize", "ephemeralContainers"), ("ephemeralcontainers", "containers")] {
+        let changed = pod.patch(subresource, change.clone()).accepted().object;
+        assert_eq!((&changed["metadata"], &changed["spec"][kept]), (&metadata, &pod.object["spec"][kept]));
+    }
+}
+
+#[test]
+fn a_new_pod_is_completed() {
+    let required = "requiredDuringSchedulingIgnoredDuringExecution";
+    let term =
+        json!({"topologyKey": "t", "labelSelector": {}, "matchLabelKeys": ["a", "z"], "mismatchLabelKeys": ["b"]});
+    let annotations = json!({"container.apparmor.security.beta.kubernetes.io/c": "runtime/default"});
+    let pod = json!({
+        "metadata": {"labels": {"a": "1", "b": "2"}, "annotations": annotations},
+        "spec": {
+            "containers": containers("1"), "resources": {"limits": {"memory": "1Gi"}},
+            "affinity": {"podAffinity": {required: [term]}},
+        },
+    });
+    let pod = create("Pod", pod).accepted().spec(json!({"resources": null})).accepted().object;
+    let spec = &pod["spec"];
+    let merged =
+        json!([{"key": "a", "operator": "In", "values": ["1"]}, {"key": "b", "operator": "NotIn", "values": ["2"]}]);
+    assert_eq!(spec["affinity"]["podAffinity"][required][0]["labelSelector"]["matchExpressions"], merged);
+    assert_eq!(spec["containers"][0]["securityContext"]["appArmorProfile"], json!({"type": "RuntimeDefault"}));
+    let both = json!({"cpu": "1", "memory": "1Gi"});
+    assert_eq!(spec["resources"], json!({"requests": both, "limits": both}));
+    assert_eq!(pod["status"]["qosClass"], "Guaranteed");
+}
+
+#[test]
+fn the_template_of_a_job_changes_only_at_rest() {
+    let template = json!({"spec": {"restartPolicy": "Never", "containers": containers("1")}});
+    let job = create("Job", json!({"spec": {"suspend": true, "template": template}})).accepted();
+    let queued = json!({"template": {"spec": {"containers": containers("2"), "affinity": {"nodeAffinity": {}}}}});
+    job.spec(queued.clone()).accepted();
+    job.status(json!({"active": 1})).spec(queued).refused("spec.template: Invalid value");
+    job.spec(json!({"template": {"spec": {"hostname": "h"}}})).refused("spec.template.spec: Invalid value");
+}
+
+#[test]
+fn a_claim_gets_its_class_once_and_recovers_from_asking_too_much() {
+    let size = |size| json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}});
+    let claim =
+        create("PersistentVolumeClaim", json!({"spec": size("9Gi")})).spec(json!({"storageClassName": "a"})).accepted();
+    claim.spec(json!({"storageClassName": "b"})).refused("spec is immutable after creation");
+    claim.spec(json!({"volumeAttributesClassName": "b"})).refused("spec is immutable after creation");
+    let bound = claim.status(json!({"phase": "Bound", "capacity": {"storage": "1Gi"}}));
+    bound.spec(size("2Gi")).accepted().spec(size("1Gi")).refused("field can not be less than status.capacity");
+}
+
+#[test]
+fn what_is_set_once_stays() {
+    let node = stored("Node", json!({"spec": {"providerID": "a"}}));
+    node.spec(json!({"providerID": ""}))
+        .refused("spec.providerID: Invalid value: null: field cannot be cleared once set");
+    node.spec(json!({"externalID": "a"})).refused("spec.externalID: Forbidden: may not be updated");
+    let volume = stored("PersistentVolume", json!({"spec": {"volumeAttributesClassName": "a"}}));
+    volume.spec(json!({"volumeAttributesClassName": null})).refused("update from non-nil value to nil is forbidden");
+}
+
+#[test]
+fn a_migration_is_of_one_resource() {
+    create("StorageVersionMigration", json!({})).refused("Required value: resource is required to be set");
+    let migration = create("StorageVersionMigration", json!({"spec": {"resource": {"resource": "pods"}}})).accepted();
+    migration.spec(json!({"resource": {"resource": "nodes"}})).refused("field is immutable");
+}
+
+#[test]
+fn a_taint_of_devices_is_as_old_as_its_effect() {
+    create("DeviceTaintRule", json!({})).refused("spec.taint.effect: Required value");
+    let rule =
+        create("DeviceTaintRule", json!({"spec": {"taint": {"key": "k", "effect": "None", "timeAdded": EARLIER}}}));
+    let evicting = rule.accepted().spec(json!({"taint": {"effect": "NoExecute"}})).accepted();
+    assert_eq!(evicting.object["spec"]["taint"]["timeAdded"], NOW);
+}
+
+#[test]
+fn a_driver_counts_its_changes_from_none() {
+    let driver = create("CSIDriver", json!({})).spec(json!({"podInfoOnMount": true}));
+    assert_eq!(driver.object["metadata"]["generation"], 1);
+}
+
+#[test]
+fn clients_are_warned() {
+    let annotated = |key: &str| json!({"metadata": {"annotations": {key: "a"}}});
+    let labels = json!({"beta.kubernetes.io/os": "linux"});
+    let fraction = json!({"spec": {"resources": {"requests": {"storage": "200m"}}}});
+    for (kind, object, begin) in [
+        (
+            "Ingress",
+            annotated("kubernetes.io/ingress.class"),
+            r#"annotation "kubernetes.io/ingress.class" is deprecated"#,
+        ),
+        ("ServiceAccount", annotated("kubernetes.io/enforce-mountable-secrets"), "metadata.annotations["),
+        ("PersistentVolume", json!({"spec": {"rbd": {}}}), "spec.rbd: deprecated in v1.28, non-functional in v1.31+"),
+        (
+            "StatefulSet",
+            json!({"spec": {"volumeClaimTemplates": [fraction]}}),
+            "spec.volumeClaimTemplates[0].resources",
+        ),
+        ("PersistentVolumeClaim", fraction, r#"spec.resources.requests[storage]: fractional byte value "200m""#),
+        (
+            "ResourceQuota",
+            json!({"spec": {"hard": {"cpu": "2", "limits.cpu": "1"}}}),
+            "ResourceQuota cpu (2) should be less",
+        ),
+        (
+            "RuntimeClass",
+            json!({"scheduling": {"nodeSelector": labels}}),
+            "scheduling.nodeSelector: deprecated since v1.14",
+        ),
+        ("CSIStorageCapacity", json!({"nodeTopology": {"matchLabels": labels}}), "nodeTopology.matchLabels.beta"),
+        ("EndpointSlice", json!({"addressType": "FQDN"}), "spec.addressType: FQDN endpoints are deprecated"),
+        ("ResourceSlice", json!({"spec": {"driver": "A"}}), "spec.driver: driver names should be lowercase"),
+    ] {
+        let new = stored(kind, object);
+        let warnings = new.kind.warnings(&new.object, None, &context());
+        assert!(matches!(&warnings[..], [only] if only.starts_with(begin)), "{kind}: {warnings:?}");
+    }
+}

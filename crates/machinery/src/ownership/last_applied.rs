@@ -1,0 +1,44 @@
+//! Between client-side and server-side apply: kubectl goes on with either where it ended with the other.
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+
+use super::check::misfits;
+use super::merge::field_set;
+use super::versions::Version;
+use crate::{go, meta, tree};
+
+/// The manager of `kubectl apply --server-side`.
+pub(super) const KUBECTL: &str = "kubectl";
+/// Where `kubectl apply` keeps what it applied.
+const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// All annotations together are no longer than that, in bytes.
+const MAX_ANNOTATIONS: usize = 256 << 10;
+
+/// The paths of the fields that `kubectl apply` set, and that are still as it left them.
+pub(super) fn unchanged(version: &Version, live: &Value) -> HashSet<String> {
+    let fits = |last: &Value| last["apiVersion"] == version.api_version && misfits(version.root(), last).is_empty();
+    let last = meta::annotation(live, ANNOTATION).and_then(|last| serde_json::from_str::<Value>(last).ok());
+    let Some(last) = last.filter(fits) else { return HashSet::new() };
+    let since = version.effect(&last, live);
+    let mut fields = field_set(version.root(), &last);
+    fields.remove(&since.taken);
+    fields.remove(&since.removed);
+    fields.paths().into_iter().collect()
+}
+
+/// Brings what `kubectl apply` would compare with up to date, where it was used before.
+pub(super) fn note(applied: &mut Value, config: &Value) {
+    if meta::annotation(applied, ANNOTATION).is_none_or(str::is_empty) {
+        return;
+    }
+    let mut config = config.clone();
+    tree::remove(&mut config, &["metadata", "annotations", ANNOTATION]);
+    let annotations = tree::ensure_map(applied, &["metadata", "annotations"]);
+    annotations.insert(ANNOTATION.to_owned(), Value::String(go::json(&config) + "\n"));
+    let length = |(key, value): (&String, &Value)| key.len() + value.as_str().map_or(0, str::len);
+    if annotations.iter().map(length).sum::<usize>() > MAX_ANNOTATIONS {
+        annotations.remove(ANNOTATION);
+    }
+}

@@ -1,0 +1,81 @@
+//! Removal by omission: what a manager applied the last time and now no longer goes away, unless somebody else owns it.
+
+use std::borrow::Cow;
+
+use serde_json::Value;
+
+use super::author::SYSTEM_FIELDS;
+use super::managers::Manager;
+use super::merge::{field_set, with_fields, without};
+use super::set::Set;
+use super::typed::Typed;
+use super::versions::{ConversionError, InUse, Version, Versions};
+
+/// The pruning of one apply.
+pub(super) struct Pruning<'a, V> {
+    pub(super) versions: &'a InUse<'a, V>,
+    /// The entry of the manager's last apply.
+    pub(super) last: &'a Manager,
+    /// What it applies now.
+    pub(super) applied: &'a Set,
+    /// All other managers.
+    pub(super) others: &'a [Manager],
+}
+
+impl<V: Versions> Pruning<'_, V> {
+    /// Takes away all that was applied last, in the version it was applied in; then the managers of each version get theirs back.
+    pub(super) async fn prune(&self, merged: Value) -> Result<Value, ConversionError> {
+        let versions = self.versions;
+        let (own, version) = (versions.own, versions.with_paths_of(self.last));
+        let ty = version.root();
+        let whole = versions.convert(Cow::Borrowed(&merged), own, version).await?;
+        let (all, last) = (paths(ty, &whole), with_fields(ty, &self.last.fields.set()));
+
+        let mut pruned = self.with_owned(version, &whole, all.clone(), &without(ty, &whole, &last));
+        // What nobody owns, as a default, is not the manager's to take away.
+        let at_stake = all.intersection(&last);
+        let mut gone = missing(ty, at_stake.clone(), &pruned);
+        for other in versions.unlike(version) {
+            if gone.is_empty() {
+                break;
+            }
+            let whole = versions.convert(Cow::Borrowed(&merged), own, other).await?;
+            let part = versions.convert(Cow::Owned(pruned), version, other).await?;
+            let part = self.with_owned(other, &whole, paths(other.root(), &whole), &part);
+            pruned = versions.convert(Cow::Owned(part), other, version).await?.into_owned();
+            gone = missing(ty, at_stake.clone(), &pruned);
+        }
+        if gone.is_empty() {
+            return Ok(merged);
+        }
+        Ok(versions.convert(Cow::Owned(without(ty, &whole, &gone)), version, own).await?.into_owned())
+    }
+
+    /// A part of `whole`, whose paths are `all`, with what the managers of its version own.
+    fn with_owned(&self, version: &Version, whole: &Value, all: Set, part: &Value) -> Value {
+        let ty = version.root();
+        let mut unowned = missing(ty, all, part);
+        if version.api_version == self.versions.own.api_version {
+            unowned.remove(&with_fields(ty, self.applied));
+        }
+        for other in self.others {
+            if self.versions.with_paths_of(other).api_version == version.api_version {
+                unowned.remove(&with_fields(ty, &other.fields.set()));
+            }
+        }
+        // Who converts the part has to know which object it is.
+        unowned.remove(&with_fields(ty, &SYSTEM_FIELDS));
+        without(ty, whole, &unowned)
+    }
+}
+
+/// The paths of an object's fields, and of those that lead to them.
+fn paths(ty: Typed<'_>, object: &Value) -> Set {
+    with_fields(ty, &field_set(ty, object))
+}
+
+/// Those of some paths that an object does not have.
+fn missing(ty: Typed<'_>, mut some: Set, object: &Value) -> Set {
+    some.remove(&paths(ty, object));
+    some
+}

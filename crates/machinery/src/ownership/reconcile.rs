@@ -1,0 +1,33 @@
+//! Fields that were noted under another schema: who owned a part of a list or map that is atomic now owns all of it
+//! (structured-merge-diff, `ReconcileFieldSetWithSchema`). The other way round nothing has to be done.
+
+use serde_json::Value;
+
+use super::set::{Element, Set};
+use super::typed::Typed;
+
+/// Whether a set, as `FieldsV1`, has paths that lead into something atomic.
+pub(super) fn is_outdated(ty: Typed<'_>, fields: &Value) -> bool {
+    fields.as_object().into_iter().flatten().any(|(step, below)| {
+        let child = || step.strip_prefix("f:").map_or_else(|| ty.item(), |name| ty.child(name));
+        below.as_object().is_some_and(|below| !below.is_empty())
+            && child().is_some_and(|child| child.is_atomic() || is_outdated(child, below))
+    })
+}
+
+/// Ends such paths at what is atomic.
+pub(super) fn reconcile(ty: Typed<'_>, set: &mut Set) {
+    set.children.retain(|element, below| {
+        let child = match element {
+            Element::Field(name) => ty.child(name),
+            _ => ty.item(),
+        };
+        let Some(child) = child else { return true };
+        if child.is_atomic() {
+            set.members.insert(element.clone());
+            return false;
+        }
+        reconcile(child, below);
+        true
+    });
+}

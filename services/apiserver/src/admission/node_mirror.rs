@@ -1,0 +1,107 @@
+//! What of the API a mirror Pod refers to. It must be nothing: a node may read what its Pods refer to, and makes these itself.
+//!
+//! By upstream's `HasAPIObjectReference`. A volume that is not known to be harmless is refused.
+
+use serde_json::Value;
+use trireme_machinery::go::quote;
+
+use super::pod::{self, items, text};
+
+/// Volumes that refer to no object, Secrets aside.
+const SELF_CONTAINED: [&str; 22] = [
+    "awsElasticBlockStore",
+    "azureDisk",
+    "cephfs",
+    "cinder",
+    "downwardAPI",
+    "emptyDir",
+    "fc",
+    "flexVolume",
+    "flocker",
+    "gcePersistentDisk",
+    "gitRepo",
+    "hostPath",
+    "image",
+    "iscsi",
+    "nfs",
+    "photonPersistentDisk",
+    "portworxVolume",
+    "quobyte",
+    "rbd",
+    "scaleIO",
+    "storageos",
+    "vsphereVolume",
+];
+/// Volumes and sources of projected ones, with what they refer to.
+const REFERRING: [(&str, &str); 7] = [
+    ("csi", "csidrivers (via CSI volumes)"),
+    ("glusterfs", "endpoints (via glusterFS volumes)"),
+    ("persistentVolumeClaim", "persistentvolumeclaims"),
+    ("ephemeral", "persistentvolumeclaims (via ephemeral volumes)"),
+    ("serviceAccountToken", "serviceaccounts (via projected volumes)"),
+    ("clusterTrustBundle", "clustertrustbundles"),
+    ("podCertificate", "podcertificates"),
+];
+
+/// The first thing that a Pod's spec refers to; an error where that can't be told.
+pub(super) fn references(spec: &Value) -> Result<Option<&'static str>, String> {
+    let direct = [
+        (!text(spec, "serviceAccountName").is_empty(), "serviceaccounts"),
+        (pod::uses_secrets(spec), "secrets"),
+        (uses_config_maps(spec), "configmaps"),
+        (items(&spec["resourceClaims"]).next().is_some(), "resourceclaims"),
+    ];
+    if let Some((_, what)) = direct.into_iter().find(|(is_used, _)| *is_used) {
+        return Ok(Some(what));
+    }
+    for volume in items(&spec["volumes"]) {
+        for source in sources(volume) {
+            if let Some((_, what)) = REFERRING.into_iter().find(|(field, _)| source[field].is_object()) {
+                return Ok(Some(what));
+            }
+            if !source["projected"].is_object() && !SELF_CONTAINED.iter().any(|field| source[field].is_object()) {
+                let what = if source == volume { "volume type for volume " } else { "source for projected volume" };
+                return Err(format!("unknown {what} {}", quote(text(volume, "name"))));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// A volume, and what is projected into it.
+fn sources(volume: &Value) -> impl Iterator<Item = &Value> {
+    std::iter::once(volume).chain(items(&volume["projected"]["sources"]))
+}
+
+fn uses_config_maps(spec: &Value) -> bool {
+    let environment = pod::containers(spec).any(|(_, container)| {
+        items(&container["env"]).any(|variable| variable["valueFrom"]["configMapKeyRef"].is_object())
+            || items(&container["envFrom"]).any(|source| source["configMapRef"].is_object())
+    });
+    environment || items(&spec["volumes"]).flat_map(sources).any(|source| source["configMap"].is_object())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn static_pods_refer_to_nothing() {
+        let projected = |source: Value| json!({"name": "v", "projected": {"sources": [{"downwardAPI": {}}, source]}});
+        for (volume, expected) in [
+            (json!({"hostPath": {"path": "/"}}), Ok(None)),
+            (json!({"csi": {"driver": "d"}}), Ok(Some("csidrivers (via CSI volumes)"))),
+            (json!({"glusterfs": {"endpoints": "e"}}), Ok(Some("endpoints (via glusterFS volumes)"))),
+            (json!({"name": "v"}), Err("unknown volume type for volume  \"v\"")),
+            (projected(json!({"downwardAPI": {}})), Ok(None)),
+            (projected(json!({"configMap": {"name": "x"}})), Ok(Some("configmaps"))),
+            (projected(json!({"podCertificate": {}})), Ok(Some("podcertificates"))),
+            (projected(json!({})), Err("unknown source for projected volume \"v\"")),
+        ] {
+            assert_eq!(references(&json!({"volumes": [volume]})), expected.map_err(str::to_owned));
+        }
+        assert_eq!(references(&json!({"serviceAccountName": "x"})), Ok(Some("serviceaccounts")));
+    }
+}

@@ -1,0 +1,151 @@
+//! What it takes to write a claim of devices, beyond the right to write the object.
+//!
+//! Admin access is for namespaces with a label; an allocation is changed by who may write `resourceclaims/binding`, a device's
+//! status by who may write `resourceclaims/driver` for its driver. Upstream tells these with the mistakes of the object, and no
+//! flag switches them off (`pkg/registry/resource/utils.go`).
+
+use std::collections::{BTreeSet, HashSet};
+
+use serde_json::{Value, json};
+use trireme_kinds::Kind;
+use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::meta;
+use trireme_machinery::path::Path;
+use trireme_machinery::status::Status;
+use trireme_machinery::tree::items;
+
+use super::authorizer::forbidden;
+use super::{Attributes, Authorizer};
+use crate::contract::user::extra;
+use crate::contract::{Context, Objects, UserInfo};
+
+const GROUP: &str = "resource.k8s.io";
+const ADMIN_LABEL: &str = "resource.kubernetes.io/admin-access";
+
+/// Judges one request's write.
+pub(crate) struct Guard<'a> {
+    /// The request.
+    pub(crate) context: &'a Context,
+    /// Who is asked about rights.
+    pub(crate) authorizer: &'a Authorizer,
+    /// Where namespaces are read.
+    pub(crate) objects: &'a dyn Objects,
+}
+
+impl Guard<'_> {
+    /// What of this write the caller may not do. Anything but claims and their templates passes.
+    pub(crate) async fn errors(&self, kind: &Kind, subresource: &str, new: &Value, old: Option<&Value>) -> ErrorList {
+        // Boxed: they are rare, and every write's future would have room for them.
+        match (&*kind.group, &*kind.plural, subresource, old) {
+            (GROUP, "resourceclaims", "", None) => Box::pin(self.requests(new, &new["spec"])).await,
+            (GROUP, "resourceclaimtemplates", "", None) => Box::pin(self.requests(new, &new["spec"]["spec"])).await,
+            (GROUP, "resourceclaims", "status", Some(old)) => Box::pin(self.status(new, &old["status"])).await,
+            _ => ErrorList::new(),
+        }
+    }
+
+    async fn requests(&self, object: &Value, spec: &Value) -> ErrorList {
+        let admin = items(&spec["devices"]["requests"]).position(|request| request["exactly"]["adminAccess"] == true);
+        let Some(index) = admin else { return ErrorList::new() };
+        let at = Path::new("spec").child("devices").child("requests").index(index).child("adminAccess");
+        self.admin_access(object, &at).await.into_iter().collect()
+    }
+
+    async fn status(&self, claim: &Value, old: &Value) -> ErrorList {
+        let new = &claim["status"];
+        let allocation = Path::new("status").child("allocation");
+        let mut errors = ErrorList::new();
+        if let (Some(index), None) = (admin_result(new), admin_result(old)) {
+            let at = allocation.child("devices").child("results").index(index).child("adminAccess");
+            errors.extend(self.admin_access(claim, &at).await);
+        }
+        if new["allocation"] != old["allocation"] || new["reservedFor"] != old["reservedFor"] {
+            errors.extend(self.binding().await.map(|why| field::forbidden(&allocation, why)));
+        }
+        // With an allocation go the statuses of its devices, whoever takes it away.
+        if !new["allocation"].is_null() {
+            let is_local = runs_at(&self.context.user, &new["allocation"]);
+            for driver in changed_drivers(new, old) {
+                let refusal = self.driver(driver, is_local).await;
+                errors.extend(refusal.map(|why| field::forbidden(&Path::new("status").child("devices"), why)));
+            }
+        }
+        errors
+    }
+
+    async fn admin_access(&self, object: &Value, at: &Path) -> Option<field::Error> {
+        match self.is_for_admins(meta::namespace(object)).await {
+            Ok(true) => None,
+            Ok(false) => {
+                let why = format!(
+                    "admin access to devices requires the `{ADMIN_LABEL}: true` label on the containing namespace"
+                );
+                Some(field::forbidden(at, why))
+            }
+            Err(status) => {
+                let why = format!("could not retrieve namespace to verify admin access: {}", status.message);
+                Some(field::internal(at, why))
+            }
+        }
+    }
+
+    async fn is_for_admins(&self, namespace: &str) -> Result<bool, Status> {
+        let kind = self.objects.reader().kinds().by_resource("", "v1", "namespaces");
+        let namespace = self.objects.get(&kind.ok_or_else(Status::unknown_resource)?, "", namespace).await?;
+        Ok(namespace.label(ADMIN_LABEL) == Some("true"))
+    }
+
+    /// Why the caller may not allocate and reserve. Devices are the cluster's, so no right in a namespace will do.
+    async fn binding(&self) -> Option<String> {
+        let question = Attributes { subresource: "binding", ..Attributes::of(&self.context.info).named("", "") };
+        let (verb, why) = (question.verb, self.refusal(&question).await?);
+        Some(format!(
+            "changing status.allocation or status.reservedFor requires resource=\"resourceclaims/binding\", \
+             verb=\"{verb}\" permission: {why}"
+        ))
+    }
+
+    /// Why the caller may not speak for a driver. `is_local`: it runs on the node that has the devices.
+    async fn driver(&self, name: &str, is_local: bool) -> Option<String> {
+        let info = &self.context.info;
+        let reaches: &[&str] = if is_local { &["associated-node", "arbitrary-node"] } else { &["arbitrary-node"] };
+        let verbs: Vec<_> = reaches.iter().map(|reach| format!("{reach}:{}", info.verb)).collect();
+        let mut first = None;
+        for verb in &verbs {
+            let why = self.refusal(&Attributes { verb, subresource: "driver", name, ..Attributes::of(info) }).await?;
+            first.get_or_insert(why);
+        }
+        let (verbs, why) = (verbs.join(" "), first?);
+        Some(format!(
+            "changing status.devices requires resource=\"resourceclaims/driver\", verb=\"[{verbs}]\" permission: {why}"
+        ))
+    }
+
+    async fn refusal(&self, question: &Attributes<'_>) -> Option<String> {
+        let decision = self.authorizer.authorize(self.context, question).await;
+        if decision.allowed() {
+            return None;
+        }
+        let reasons: Vec<_> =
+            decision.error.into_iter().chain([decision.reason]).filter(|why| !why.is_empty()).collect();
+        Some(forbidden(&self.context.user, question, &reasons.join(": ")).message)
+    }
+}
+
+/// The first device that a status gives with admin access.
+fn admin_result(status: &Value) -> Option<usize> {
+    items(&status["allocation"]["devices"]["results"]).position(|result| result["adminAccess"] == true)
+}
+
+/// The drivers of the devices whose status is added, changed or removed.
+fn changed_drivers<'a>(new: &'a Value, old: &'a Value) -> BTreeSet<&'a str> {
+    let [new, old] = [new, old].map(|status| items(&status["devices"]).collect::<HashSet<_>>());
+    new.symmetric_difference(&old).map(|&device| device["driver"].as_str().unwrap_or_default()).collect()
+}
+
+/// Whether the user is a service account on the one node that an allocation is for.
+fn runs_at(user: &UserInfo, allocation: &Value) -> bool {
+    let Some(node) = user.service_account().and(user.extra_value(extra::NODE_NAME)) else { return false };
+    let alone = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]);
+    allocation["nodeSelector"]["nodeSelectorTerms"] == alone
+}

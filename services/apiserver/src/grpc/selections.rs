@@ -1,0 +1,114 @@
+//! The selections of one stream, by the ids that its client gives them.
+
+use std::collections::HashMap;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{self, JoinSet};
+use trireme_machinery::status::Status;
+
+/// Questions for progress that may wait.
+const QUESTIONS: usize = 16;
+
+/// Runs each selection as a task. They end with it.
+pub(super) struct Selections {
+    /// The newest of each id.
+    newest: HashMap<u64, Selection>,
+    running: JoinSet<u64>,
+    most: usize,
+}
+
+struct Selection {
+    task: task::Id,
+    /// Dropped to close it.
+    questions: Option<mpsc::Sender<()>>,
+    /// Ready once it has sent its last event.
+    ended: oneshot::Receiver<()>,
+}
+
+impl Selections {
+    /// None yet, and never more than `most` at a time.
+    pub(super) fn new(most: usize) -> Self {
+        Self { newest: HashMap::new(), running: JoinSet::new(), most }
+    }
+
+    /// Starts `work`, which is given the questions for progress and ends when they do. A selection that has the id already is
+    /// closed, and has sent its last event before the new one begins.
+    pub(super) fn open<F>(&mut self, id: u64, work: impl FnOnce(mpsc::Receiver<()>) -> F) -> Result<(), Status>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.close(id);
+        self.forget_ended();
+        if self.running.len() >= self.most {
+            return Err(Status::too_many_requests(format!("a stream may have {} selections at most", self.most), 1));
+        }
+        let before = self.newest.remove(&id);
+        let ((questions, inbox), (end, ended)) = (mpsc::channel(QUESTIONS), oneshot::channel());
+        // Boxed, because the task would have room for it twice.
+        let work = Box::pin(work(inbox));
+        let task = self.running.spawn(async move {
+            if let Some(before) = before {
+                let _ = before.ended.await;
+            }
+            work.await;
+            drop(end);
+            id
+        });
+        self.newest.insert(id, Selection { task: task.id(), questions: Some(questions), ended });
+        Ok(())
+    }
+
+    /// Tells a selection to end.
+    pub(super) fn close(&mut self, id: u64) {
+        if let Some(selection) = self.newest.get_mut(&id) {
+            selection.questions = None;
+        }
+    }
+
+    /// Asks a selection for progress.
+    pub(super) async fn ask(&self, id: u64) {
+        if let Some(Selection { questions: Some(questions), .. }) = self.newest.get(&id) {
+            let _ = questions.send(()).await;
+        }
+    }
+
+    fn forget_ended(&mut self) {
+        while let Some(ended) = self.running.try_join_next_with_id() {
+            if let Ok((task, id)) = ended
+                && self.newest.get(&id).is_some_and(|selection| selection.task == task)
+            {
+                self.newest.remove(&id);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_id_is_taken_over_in_order_and_places_are_counted() {
+        let (log, mut said) = mpsc::unbounded_channel();
+        let work = |name: &'static str| {
+            let log = log.clone();
+            move |mut questions: mpsc::Receiver<()>| async move {
+                while questions.recv().await.is_some() {
+                    log.send((name, "progress")).unwrap();
+                }
+                task::yield_now().await;
+                log.send((name, "closed")).unwrap();
+            }
+        };
+        let mut selections = Selections::new(2);
+        selections.open(1, work("old")).unwrap();
+        selections.open(1, work("new")).unwrap();
+        assert_eq!(selections.open(2, work("other")).unwrap_err().code, 429);
+        selections.ask(1).await;
+        assert_eq!([said.recv().await, said.recv().await], [Some(("old", "closed")), Some(("new", "progress"))]);
+        // The old one's end frees its place, and leaves the new one alone.
+        selections.open(2, work("other")).unwrap();
+        selections.ask(1).await;
+        assert_eq!(said.recv().await, Some(("new", "progress")));
+    }
+}

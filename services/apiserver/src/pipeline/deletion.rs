@@ -1,0 +1,208 @@
+//! What a deletion does to an object: grace, finalizers, propagation. By upstream's `BeforeDelete` and `Store.Delete`.
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
+use trireme_kinds::Kind;
+use trireme_machinery::meta::{self, FOREGROUND, ORPHAN};
+
+use crate::input::options::{DeleteOptions, Propagation};
+
+/// The most seconds that a duration of Go holds: 292 years. A longer grace ends then; upstream's wraps around.
+const LONGEST: i64 = i64::MAX / 1_000_000_000;
+
+/// What a deletion does to an object, decided on one version of it.
+#[derive(Debug, PartialEq)]
+pub(super) enum Plan {
+    /// It goes, and was last like this.
+    Remove(Value),
+    /// It stays, changed like this.
+    Mark(Value),
+    /// It stays as it is: it is being deleted already.
+    Wait,
+}
+
+/// What a deletion makes of an object's time to end.
+enum Grace {
+    /// It has none, or none left.
+    None,
+    /// It keeps the one that it has.
+    Running,
+    /// It has so many seconds, which end then.
+    Until(Timestamp, i64),
+}
+
+/// Decides what the deletion does to this version of the object.
+pub(super) fn plan(kind: &Kind, old: &Value, options: &DeleteOptions, now: Timestamp) -> Plan {
+    let mut new = old.clone();
+    propagate(kind, &mut new, options);
+    if kind.rules.terminates && !meta::is_deleting(old) {
+        meta::set_deletion_timestamp(&mut new, Some(now));
+        kind.hooks.prepare_termination(&mut new, old, now);
+        return Plan::Mark(new);
+    }
+    if kind.hooks.is_held(old) {
+        return Plan::Wait;
+    }
+    let is_free = meta::finalizers(&new).next().is_none();
+    let (end, seconds) = match grace(kind, old, options.grace, now) {
+        Grace::Running => return Plan::Wait,
+        Grace::None if is_free => return Plan::Remove(new),
+        Grace::None => (meta::deletion_timestamp(old).unwrap_or(now).min(now), 0),
+        Grace::Until(end, seconds) => (end, seconds),
+    };
+    meta::set_deletion_timestamp(&mut new, Some(end));
+    meta::set_deletion_grace_period_seconds(&mut new, Some(seconds));
+    if !meta::is_deleting(old) && meta::generation(old) > 0 {
+        meta::set_generation(&mut new, meta::generation(old).saturating_add(1));
+    }
+    if is_free && seconds == 0 {
+        return Plan::Remove(new);
+    }
+    if new == *old { Plan::Wait } else { Plan::Mark(new) }
+}
+
+/// Whether an update takes the last thing away that kept a deleted object.
+pub(super) fn is_done(kind: &Kind, new: &Value, old: &Value) -> bool {
+    meta::is_deleting(old)
+        && meta::deletion_grace_period_seconds(old).unwrap_or(0) == 0
+        && meta::finalizers(new).next().is_none()
+        && !kind.hooks.is_held(new)
+}
+
+/// A grace is given once, and can only be shortened after that. A negative one is one second.
+fn grace(kind: &Kind, old: &Value, requested: Option<i64>, now: Timestamp) -> Grace {
+    let not_negative = |seconds: i64| if seconds < 0 { 1 } else { seconds };
+    let requested = requested.map(not_negative);
+    let Some(given) = kind.hooks.graceful_delete(old, requested) else { return Grace::None };
+    let Some(end) = meta::deletion_timestamp(old) else { return Grace::Until(shift(now, given), given) };
+    let current = meta::deletion_grace_period_seconds(old).map_or(0, not_negative);
+    if current == 0 {
+        return Grace::None;
+    }
+    let Some(shorter) = requested.filter(|seconds| *seconds < current) else { return Grace::Running };
+    let end = shift(shift(end, -current), shorter);
+    // Where that is past one second is left, so that a graceful deletion does not become a forced one.
+    if end < now { Grace::Until(now, shorter.min(1)) } else { Grace::Until(end, shorter) }
+}
+
+fn shift(at: Timestamp, seconds: i64) -> Timestamp {
+    at.checked_add(SignedDuration::from_secs(seconds.clamp(-LONGEST, LONGEST))).unwrap_or(at)
+}
+
+/// Leaves the object that finalizer of the garbage collector which the options ask for, else the object, else its kind.
+fn propagate(kind: &Kind, object: &mut Value, options: &DeleteOptions) {
+    const FINALIZERS: [(&str, Propagation); 2] = [(ORPHAN, Propagation::Orphan), (FOREGROUND, Propagation::Foreground)];
+    let of_kind = match kind.rules.propagation {
+        trireme_kinds::Propagation::Unsupported => return,
+        trireme_kinds::Propagation::Orphan => Propagation::Orphan,
+        trireme_kinds::Propagation::Background => Propagation::Background,
+    };
+    let of_object =
+        FINALIZERS.into_iter().find(|(name, _)| meta::has_finalizer(object, name)).map(|(_, policy)| policy);
+    let chosen = match options.orphan_dependents {
+        Some(true) => Propagation::Orphan,
+        Some(false) => Propagation::Background,
+        None => options.propagation.or(of_object).unwrap_or(of_kind),
+    };
+    for (name, policy) in FINALIZERS {
+        if policy == chosen {
+            meta::add_finalizer(object, name);
+        } else {
+            meta::remove_finalizer(object, name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use trireme_kinds::Registry;
+
+    use super::*;
+
+    /// The plan at this second.
+    fn delete(resource: &str, object: &Value, options: Value, second: i64) -> Plan {
+        let kind = Registry::builtin().iter().find(|kind| kind.plural == resource).unwrap();
+        plan(kind, object, &DeleteOptions::from_value(&options).unwrap(), Timestamp::from_second(second).unwrap())
+    }
+
+    fn marked(plan: Plan) -> Value {
+        let Plan::Mark(new) = plan else { panic!("{plan:?}") };
+        new
+    }
+
+    /// The second at which the grace ends, and how long it is.
+    fn ends(object: &Value) -> (i64, Option<i64>) {
+        (meta::deletion_timestamp(object).unwrap().as_second(), meta::deletion_grace_period_seconds(object))
+    }
+
+    fn foreground() -> Value {
+        json!({"propagationPolicy": "Foreground"})
+    }
+
+    fn within(seconds: i64) -> Value {
+        json!({"gracePeriodSeconds": seconds})
+    }
+
+    fn pod() -> Value {
+        json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n"}})
+    }
+
+    #[test]
+    fn dependents_decide_on_finalizers() {
+        let object = json!({"metadata": {"name": "a", "generation": 3}});
+        assert_eq!(delete("deployments", &object, json!({}), 5), Plan::Remove(object.clone()));
+        assert_eq!(delete("events", &object, foreground(), 5), Plan::Remove(object.clone()));
+        let new = marked(delete("deployments", &object, foreground(), 5));
+        assert_eq!(new["metadata"]["finalizers"], json!([FOREGROUND]));
+        assert_eq!((meta::generation(&new), ends(&new)), (4, (5, Some(0))));
+        assert_eq!(delete("deployments", &new, json!({}), 6), Plan::Wait);
+        let new = marked(delete("deployments", &new, json!({"orphanDependents": true}), 6));
+        assert_eq!(new["metadata"]["finalizers"], json!([ORPHAN]));
+    }
+
+    #[test]
+    fn a_grace_is_only_shortened_and_never_into_the_past() {
+        let pod = marked(delete("pods", &pod(), within(60), 100));
+        assert_eq!(ends(&pod), (160, Some(60)));
+        assert_eq!(delete("pods", &pod, within(60), 120), Plan::Wait);
+        assert_eq!(ends(&marked(delete("pods", &pod, within(30), 120))), (130, Some(30)));
+        assert_eq!(ends(&marked(delete("pods", &pod, within(10), 120))), (120, Some(1)));
+        assert!(matches!(delete("pods", &pod, within(0), 120), Plan::Remove(last) if ends(&last) == (120, Some(0))));
+    }
+
+    #[test]
+    fn any_number_is_a_grace() {
+        assert_eq!(ends(&marked(delete("pods", &pod(), within(i64::MIN), 100))), (101, Some(1)));
+        let pod = marked(delete("pods", &pod(), within(i64::MAX), 100));
+        assert_eq!(ends(&pod), (100 + LONGEST, Some(i64::MAX)));
+        assert_eq!(ends(&marked(delete("pods", &pod, within(30), 120))), (130, Some(30)));
+    }
+
+    #[test]
+    fn a_grace_of_nothing_is_not_waited_for() {
+        let pod = marked(delete("pods", &pod(), foreground(), 100));
+        assert_eq!(ends(&pod), (100, Some(0)));
+        assert!(matches!(delete("pods", &pod, json!({"propagationPolicy": "Background"}), 101), Plan::Remove(_)));
+    }
+
+    #[test]
+    fn a_namespace_waits_for_its_finalizers() {
+        let namespace = json!({"metadata": {"name": "a"}, "spec": {"finalizers": ["kubernetes"]}});
+        assert!(meta::has_finalizer(&marked(delete("namespaces", &namespace, foreground(), 5)), FOREGROUND));
+        let mut new = marked(delete("namespaces", &namespace, json!({}), 5));
+        assert_eq!((&new["status"]["phase"], ends(&new)), (&json!("Terminating"), (5, None)));
+        assert_eq!(delete("namespaces", &new, json!({}), 6), Plan::Wait);
+        new["spec"]["finalizers"] = json!([]);
+        assert!(matches!(delete("namespaces", &new, json!({}), 6), Plan::Remove(_)));
+    }
+
+    #[test]
+    fn a_definition_waits_for_its_objects() {
+        let definition = json!({"metadata": {"name": "a", "generation": 1}});
+        let new = marked(delete("customresourcedefinitions", &definition, foreground(), 5));
+        assert_eq!(new["metadata"]["finalizers"], json!([trireme_kinds::CLEANUP]));
+        assert_eq!((meta::generation(&new), ends(&new)), (1, (5, None)));
+        assert_eq!(new["status"]["conditions"][0]["reason"], "InstanceDeletionPending");
+    }
+}

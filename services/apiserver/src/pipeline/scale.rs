@@ -1,0 +1,210 @@
+//! `…/scale`: how many, for every kind that says where its numbers are.
+//!
+//! A write is an update of the object. The request changes the object's Scale, and that is what field managers and admission
+//! plugins see; the kind's rules see the object.
+
+use std::sync::{Arc, LazyLock};
+
+use async_trait::async_trait;
+use serde_json::{Value, json};
+use trireme_kinds::{Kind, Registry, ScalePaths};
+use trireme_machinery::gvk::{GroupResource, GroupVersionKind};
+use trireme_machinery::labels::Selector;
+use trireme_machinery::ownership::{self, Set};
+use trireme_machinery::path::Path;
+use trireme_machinery::status::Status;
+use trireme_machinery::{field, go, meta, tree};
+
+use super::engine::{Engine, Target};
+use super::mutation::Admit;
+use super::ownership::FieldManager;
+use super::update::{Change, check_place};
+use super::writing::Writing;
+use super::{Answer, ObjectAnswer, ObjectBody};
+use crate::contract::Context;
+use crate::input::bodies;
+use crate::input::options::WriteOptions;
+
+/// The name of the subresource.
+pub(super) const SCALE: &str = "scale";
+/// Where a Scale says how many are wanted.
+const REPLICAS: &[&str] = &["spec", "replicas"];
+/// What a patch finds there if the object does not say, as upstream has it.
+const UNSET: i64 = i32::MIN as i64;
+
+/// A change of a Scale as one of its object.
+struct Rescale<'a> {
+    change: &'a mut dyn Change,
+    /// The write as plugins are asked about it.
+    write: Writing<'a>,
+    options: &'a WriteOptions,
+    paths: &'a ScalePaths,
+}
+
+// === impl Engine ===
+
+impl Engine {
+    /// Changes an object's Scale.
+    pub(super) async fn update_scale(
+        &self,
+        context: &Context,
+        target: &Target,
+        change: &mut dyn Change,
+        options: &WriteOptions,
+    ) -> Result<Answer, Status> {
+        let write = self.updating(context, target, SCALE, options, Admit::Yes);
+        let mut rescale = Rescale { change, write, options, paths: paths(&target.kind)? };
+        let options = WriteOptions { owned: true, ..options.clone() };
+        let updated = self.update_object(context, target, SCALE, &mut rescale, &options, Admit::No).await?;
+        answer(&target.kind, &updated.object.value())
+    }
+}
+
+// === impl Rescale ===
+
+impl Rescale<'_> {
+    /// The field of the object's replicas in a version.
+    fn replicas_in(&self, api_version: &str) -> Set {
+        let kind = self.write.engine.kind_in(&self.write.target.kind, api_version);
+        let paths = kind.as_ref().and_then(|kind| kind.scale.as_ref());
+        paths.map(|paths| Set::of(&[&steps(&paths.spec_replicas)])).unwrap_or_default()
+    }
+
+    /// How many a Scale asks for. Those of a custom resource are left to its own validation.
+    fn replicas(&self, scale: &Value, object: &Value) -> Result<i64, Status> {
+        let (target, replicas) = (self.write.target, tree::integer(scale, REPLICAS).unwrap_or(0));
+        if target.kind.custom.is_some() {
+            if replicas == UNSET {
+                let path = go::quote(&self.paths.spec_replicas);
+                return Err(Status::bad_request(format!("the spec replicas field {path} cannot be empty")));
+            }
+            return Ok(replicas);
+        }
+        if replicas < 0 {
+            let path = Path::new("spec").child("replicas");
+            let error = field::invalid(&path, &replicas, "must be greater than or equal to 0");
+            return Err(Status::invalid(&kind()?.gvk(), &target.name, vec![error]));
+        }
+        let (uid, own) = (meta::uid(scale), meta::uid(object));
+        if !uid.is_empty() && uid != own {
+            let resource = GroupResource::new(&*target.kind.group, format!("{}/{SCALE}", target.kind.plural));
+            let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {own}");
+            return Err(Status::conflict(&resource, &target.name, why));
+        }
+        Ok(replicas)
+    }
+}
+
+#[async_trait]
+impl Change for Rescale<'_> {
+    async fn apply(&mut self, object: Option<&Value>) -> Result<Value, Status> {
+        let mut object = object.ok_or_else(|| self.write.target.not_found())?.clone();
+        let mut old = scale_of(self.paths, &object);
+        if wanted(self.paths, &object).is_none() {
+            tree::set(&mut old, REPLICAS, UNSET);
+        }
+        ownership::scale::to_subresource(&object, &mut old, |version| self.replicas_in(version));
+
+        let mut new = self.change.apply(Some(&old)).await?;
+        check_place(&mut new, self.write.target)?;
+        let manager = FieldManager { kind: kind()?, ..self.write.field_manager(self.options) };
+        manager.track(Some(&old), &mut new).await;
+        self.write.mutate(&mut new, Some(&old)).await?;
+
+        let replicas = self.replicas(&new, &object)?;
+        tree::set(&mut object, &steps(&self.paths.spec_replicas), replicas);
+        // The version that the client saw, if it says so, is the one that must still be there.
+        if !meta::resource_version(&new).is_empty() {
+            meta::set_resource_version(&mut object, meta::resource_version(&new));
+        }
+        ownership::scale::to_parent(&new, &mut object, |version| self.replicas_in(version));
+        Ok(object)
+    }
+
+    async fn allow(&mut self, new: &Value, old: &Value) -> Result<(), Status> {
+        self.write.allow(&mut scale_of(self.paths, new), Some(&scale_of(self.paths, old))).await
+    }
+
+    fn uid(&self) -> Option<&str> {
+        self.change.uid()
+    }
+}
+
+/// The kind of a Scale.
+pub(super) fn kind() -> Result<&'static Arc<Kind>, Status> {
+    static KIND: LazyLock<Option<Arc<Kind>>> =
+        LazyLock::new(|| bodies::of(Registry::builtin(), &GroupVersionKind::new("autoscaling", "v1", "Scale")));
+    KIND.as_ref().ok_or_else(Status::unknown_resource)
+}
+
+/// Answers the Scale of an object of the kind `parent`.
+pub(super) fn answer(parent: &Kind, object: &Value) -> Result<Answer, Status> {
+    let paths = paths(parent)?;
+    if wanted(paths, object).is_none() {
+        let path = go::quote(&paths.spec_replicas);
+        return Err(Status::internal(format!("the spec replicas field {path} does not exist")));
+    }
+    let object = ObjectBody::Value(scale_of(paths, object));
+    Ok(Answer::Object(ObjectAnswer { code: 200, kind: Some(kind()?.clone()), object }))
+}
+
+fn paths(kind: &Kind) -> Result<&ScalePaths, Status> {
+    kind.scale.as_ref().ok_or_else(Status::unknown_resource)
+}
+
+fn steps(dotted: &str) -> Vec<&str> {
+    dotted.trim_start_matches('.').split('.').collect()
+}
+
+/// How many an object wants, if it says.
+fn wanted(paths: &ScalePaths, object: &Value) -> Option<i64> {
+    tree::integer(object, &steps(&paths.spec_replicas))
+}
+
+/// The Scale of an object.
+fn scale_of(paths: &ScalePaths, object: &Value) -> Value {
+    let status = json!({"replicas": tree::integer(object, &steps(&paths.status_replicas)).unwrap_or(0)});
+    let mut scale = json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "spec": {}, "status": status});
+    for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
+        if let Some(value) = object["metadata"].get(field) {
+            tree::set(&mut scale, &["metadata", field], value.clone());
+        }
+    }
+    if let Some(replicas) = wanted(paths, object).filter(|replicas| *replicas != 0) {
+        tree::set(&mut scale, REPLICAS, replicas);
+    }
+    let selector = paths.selector.as_deref().and_then(|path| tree::get(object, &steps(path))).map(selector_text);
+    if let Some(selector) = selector.filter(|text| !text.is_empty()) {
+        tree::set(&mut scale, &["status", "selector"], selector);
+    }
+    scale
+}
+
+/// The selector as text; a plain map of labels (ReplicationController) and a string are taken too.
+fn selector_text(selector: &Value) -> String {
+    match selector {
+        Value::String(text) => text.clone(),
+        Value::Object(map)
+            if map.contains_key("matchLabels") || map.contains_key("matchExpressions") || map.is_empty() =>
+        {
+            Selector::from_label_selector(selector).map(|selector| selector.to_string()).unwrap_or_default()
+        }
+        Value::Object(map) => {
+            let labels: Vec<String> =
+                map.iter().map(|(k, v)| format!("{k}={}", v.as_str().unwrap_or_default())).collect();
+            labels.join(",")
+        }
+        _ => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selectors_become_text() {
+        assert_eq!(selector_text(&json!({"matchLabels": {"app": "web"}})), "app=web");
+        assert_eq!(selector_text(&json!({"app": "web", "tier": "a"})), "app=web,tier=a");
+    }
+}

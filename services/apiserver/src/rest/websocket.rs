@@ -1,0 +1,114 @@
+//! Watches and logs over a WebSocket, as browsers and the Java clients ask for them. What the client says on it is ignored.
+
+use actix_web::http::header::{self, HeaderValue};
+use actix_web::web::Payload;
+use actix_web::{HttpRequest, HttpResponse};
+use actix_ws::{CloseCode, Closed, Message, MessageStream, Session};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
+use trireme_https::Upgrade;
+use trireme_machinery::status::{Reason, Status};
+
+use super::accept::Format;
+use crate::auth::websocket::is_token;
+use crate::contract::RequestInfo;
+
+/// The protocols of a log: its bytes as they are, or as text.
+const BINARY: &str = "binary.k8s.io";
+const BASE64: &str = "base64.binary.k8s.io";
+
+/// What is agreed on with a client that asks for a WebSocket.
+pub(super) struct Terms {
+    http: HttpRequest,
+    protocol: Option<HeaderValue>,
+    framing: Framing,
+}
+
+/// How bytes become a message.
+#[derive(Clone, Copy)]
+enum Framing {
+    Binary,
+    Text,
+    Base64,
+}
+
+// === impl Terms ===
+
+impl Terms {
+    /// None if no WebSocket is asked for, or none carries such an answer.
+    ///
+    /// # Errors
+    /// Those of kube-apiserver's handshake: a watch needs an `Origin` and at most one protocol, a log a protocol that is known.
+    pub(super) fn of(http: &HttpRequest, info: &RequestInfo, format: Format) -> Result<Option<Self>, Status> {
+        let is_watch = info.verb == "watch";
+        if !(is_watch || info.subresource == "log") || Upgrade::asked(http) != Some(Upgrade::WebSocket) {
+            return Ok(None);
+        }
+        let values = http.headers().get_all(header::SEC_WEBSOCKET_PROTOCOL).filter_map(|value| value.to_str().ok());
+        let offered: Vec<&str> =
+            values.flat_map(|value| value.split(',')).map(str::trim).filter(|offer| !is_token(offer)).collect();
+        let (protocol, framing) = if is_watch { of_watch(http, &offered, format)? } else { of_log(&offered)? };
+        let protocol = protocol.and_then(|protocol| HeaderValue::from_str(protocol).ok());
+        Ok(Some(Self { http: http.clone(), protocol, framing }))
+    }
+
+    /// Switches protocols and sends the messages, until they end or the client leaves.
+    pub(super) fn send(self, payload: Payload, messages: impl Stream<Item = Bytes> + 'static) -> HttpResponse {
+        let (mut response, session, said) = match actix_ws::handle(&self.http, payload) {
+            Ok(socket) => socket,
+            Err(handshake) => return handshake.error_response(),
+        };
+        if let Some(protocol) = self.protocol {
+            response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, protocol);
+        }
+        actix_web::rt::spawn(carry(session, said, messages, self.framing));
+        response
+    }
+}
+
+fn of_watch<'a>(http: &HttpRequest, offered: &[&'a str], format: Format) -> Result<(Option<&'a str>, Framing), Status> {
+    if !http.headers().contains_key(header::ORIGIN) {
+        return Err(Status::failure(403, Reason::Forbidden, "a watch over a WebSocket needs the header Origin"));
+    }
+    if offered.len() > 1 {
+        return Err(Status::bad_request("a watch over a WebSocket takes one protocol at most"));
+    }
+    Ok((offered.first().copied(), if format == Format::Protobuf { Framing::Binary } else { Framing::Text }))
+}
+
+fn of_log<'a>(offered: &[&'a str]) -> Result<(Option<&'a str>, Framing), Status> {
+    match offered.iter().copied().find(|offer| [BINARY, BASE64].contains(offer)) {
+        None if !offered.is_empty() => {
+            Err(Status::failure(403, Reason::Forbidden, format!("the protocols of a log are {BINARY} and {BASE64}")))
+        }
+        Some(BASE64) => Ok((Some(BASE64), Framing::Base64)),
+        protocol => Ok((protocol, Framing::Binary)),
+    }
+}
+
+async fn carry(
+    mut session: Session,
+    mut said: MessageStream,
+    messages: impl Stream<Item = Bytes>,
+    framing: Framing,
+) -> Result<(), Closed> {
+    let mut messages = std::pin::pin!(messages);
+    loop {
+        tokio::select! {
+            message = messages.next() => match (message, framing) {
+                (Some(bytes), Framing::Binary) => session.binary(bytes).await?,
+                (Some(bytes), Framing::Text) => session.text(String::from_utf8_lossy(&bytes).into_owned()).await?,
+                (Some(bytes), Framing::Base64) => session.text(STANDARD.encode(bytes)).await?,
+                (None, _) => break,
+            },
+            word = said.next() => match word {
+                Some(Ok(Message::Ping(data))) => session.pong(&data).await?,
+                Some(Ok(Message::Close(_)) | Err(_)) | None => break,
+                Some(Ok(_)) => {}
+            },
+        }
+    }
+    session.close(Some(CloseCode::Normal.into())).await
+}

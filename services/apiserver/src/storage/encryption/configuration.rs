@@ -1,0 +1,237 @@
+//! Reads an EncryptionConfiguration, by the rules and in the words of upstream's `ValidateEncryptionConfiguration`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use trireme_machinery::duration;
+use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::gvk::GroupResource;
+use trireme_machinery::path::Path;
+
+use super::cipher::Algorithm;
+use super::{Provider, Sealing, wildcards};
+use crate::document;
+use crate::storage::kms::Kms;
+
+/// What stands in a message in place of a secret.
+const REDACTED: &str = "REDACTED";
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Configuration {
+    resources: Vec<Rule>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Rule {
+    resources: Vec<String>,
+    providers: Vec<Choice>,
+}
+
+/// A provider: exactly one of these.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Choice {
+    aesgcm: Option<Keys>,
+    aescbc: Option<Keys>,
+    secretbox: Option<Keys>,
+    kms: Option<Plugin>,
+    identity: Option<Identity>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Identity {}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Keys {
+    keys: Vec<Key>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Key {
+    name: String,
+    secret: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Plugin {
+    api_version: String,
+    name: String,
+    endpoint: String,
+    timeout: Option<String>,
+    cachesize: Option<i32>,
+}
+
+/// What a configuration has said so far, and what was wrong with it.
+#[derive(Default)]
+struct Builder {
+    sealing: Sealing,
+    errors: ErrorList,
+}
+
+/// What a configuration says, or all that is wrong with it.
+pub(super) fn parse(text: &[u8]) -> Result<Sealing, String> {
+    let Configuration { resources: rules } =
+        document::strict(text, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])
+            // Its name before 1.13, which upstream still takes.
+            .or_else(|why| document::strict(text, "EncryptionConfig", &["v1"]).map_err(|_| why))?;
+    let (mut builder, at) = (Builder::default(), Path::new("resources"));
+    builder.at_least_one(&rules, &at);
+    for (index, rule) in rules.iter().enumerate() {
+        builder.rule(rule, &at.index(index));
+    }
+    if builder.errors.is_empty() { Ok(builder.sealing) } else { Err(field::aggregate(&builder.errors)) }
+}
+
+impl Builder {
+    fn at_least_one<T>(&mut self, list: &[T], at: &Path) {
+        if list.is_empty() {
+            self.errors.push(field::required(at, format!("at least one {at} is required")));
+        }
+    }
+
+    fn rule(&mut self, rule: &Rule, at: &Path) {
+        let resources = self.resources(&rule.resources, &at.child("resources"));
+        let at = at.child("providers");
+        self.at_least_one(&rule.providers, &at);
+        let choices = rule.providers.iter().enumerate();
+        let providers: Vec<_> = choices.flat_map(|(index, choice)| self.providers(choice, &at.index(index))).collect();
+        // A resource that several rules name has the providers of them all.
+        for resource in resources {
+            self.sealing.resources.entry(resource).or_default().extend(providers.iter().cloned());
+        }
+    }
+
+    fn resources(&mut self, names: &[String], at: &Path) -> Vec<GroupResource> {
+        self.at_least_one(names, at);
+        let resources: Vec<GroupResource> = names.iter().map(|name| resource(name)).collect();
+        for (index, (name, resource)) in names.iter().zip(&resources).enumerate() {
+            if resources[..index].contains(resource) {
+                self.errors.push(field::invalid(at, names, "the same resource cannot be specified multiple times"));
+            }
+            for wildcard in wildcards(resource) {
+                if wildcard != *resource && resources.contains(&wildcard) {
+                    let why = "using overlapping resources such as 'secrets' and '*.' in the same resource list is not \
+                               allowed as they will be masked";
+                    self.errors.push(field::invalid(at, names, why));
+                }
+                if self.sealing.resources.contains_key(&wildcard) {
+                    let why = format!("resource {name:?} is masked by earlier rule \"*.{}\"", wildcard.group);
+                    self.errors.push(field::invalid(&at.index(index), name, why));
+                }
+            }
+            self.errors.extend(misnamed(name, resource).map(|why| field::invalid(&at.index(index), name, why)));
+        }
+        resources
+    }
+
+    /// One for each key.
+    fn providers(&mut self, choice: &Choice, at: &Path) -> Vec<Provider> {
+        let why = match (&choice.aesgcm, &choice.aescbc, &choice.secretbox, &choice.kms, &choice.identity) {
+            (Some(keys), None, None, None, None) => return self.keys(Algorithm::AesGcm, keys, at),
+            (None, Some(keys), None, None, None) => return self.keys(Algorithm::AesCbc, keys, at),
+            (None, None, Some(keys), None, None) => return self.keys(Algorithm::Secretbox, keys, at),
+            (None, None, None, Some(plugin), None) => return Vec::from_iter(self.plugin(plugin, &at.child("kms"))),
+            (None, None, None, None, Some(_)) => return vec![Provider::Identity],
+            (None, None, None, None, None) => {
+                "provider does not contain any of the expected providers: KMS, AESGCM, AESCBC, Secretbox, Identity"
+            }
+            _ => "more than one provider specified in a single element, should split into different list elements",
+        };
+        self.errors.push(field::invalid(at, REDACTED, why));
+        Vec::new()
+    }
+
+    fn keys(&mut self, algorithm: Algorithm, Keys { keys }: &Keys, at: &Path) -> Vec<Provider> {
+        let at = at.child(algorithm.name()).child("keys");
+        if keys.is_empty() {
+            self.errors.push(field::required(&at, "at least one keys is required"));
+        }
+        keys.iter().enumerate().filter_map(|(index, key)| self.key(algorithm, key, &at.index(index))).collect()
+    }
+
+    fn key(&mut self, algorithm: Algorithm, Key { name, secret }: &Key, at: &Path) -> Option<Provider> {
+        for (member, text) in [("name", name), ("secret", secret)] {
+            if text.is_empty() {
+                let why = format!("{member} is a mandatory field for a key");
+                self.errors.push(field::required(&at.child(member), why));
+                return None;
+            }
+        }
+        // Go's decoder passes over line breaks.
+        let cipher = match STANDARD.decode(secret.replace(['\r', '\n'], "")) {
+            Ok(secret) => algorithm.with_key(&secret).map_err(|lengths| {
+                format!("secret is not of the expected length, got {}, expected one of {lengths}", secret.len())
+            }),
+            Err(_) => Err("secrets must be base64 encoded".to_owned()),
+        };
+        let cipher = cipher.map_err(|why| self.errors.push(field::invalid(&at.child("secret"), REDACTED, why))).ok()?;
+        Some(Provider::Key { prefix: format!("k8s:enc:{}:v1:{name}:", algorithm.name()), cipher: Arc::from(cipher) })
+    }
+
+    fn plugin(&mut self, plugin: &Plugin, at: &Path) -> Option<Provider> {
+        let Plugin { api_version, name, endpoint, timeout, cachesize } = plugin;
+        if name.is_empty() {
+            self.errors.push(field::required(&at.child("name"), "name is a mandatory field for a provider"));
+        }
+        if let Some(size) = cachesize {
+            self.errors.push(field::invalid(&at.child("cachesize"), size, "cachesize is not supported in v2"));
+        }
+        let mut refuse = |key: &str, text: &str, why: &str| self.errors.push(field::invalid(&at.child(key), text, why));
+        // Upstream has v1 behind a feature gate that is off.
+        if api_version != "v2" {
+            refuse("apiVersion", api_version, "unsupported apiVersion for KMS provider, only v2 is supported");
+        }
+        if name.contains(':') {
+            refuse("name", name, &format!("invalid KMS provider name {name}, must not contain ':'"));
+        }
+        if self.sealing.plugins.iter().any(|other| other.name() == name) {
+            refuse("name", name, &format!("duplicate KMS provider name {name}, names must be unique"));
+        }
+        let timeout = timeout.as_deref().unwrap_or("3s");
+        let nanos = duration::parse(timeout).ok().filter(|nanos| *nanos > 0).map(i64::unsigned_abs);
+        if nanos.is_none() {
+            refuse("timeout", timeout, "timeout should be a positive value");
+        }
+        let Some(path) = endpoint.strip_prefix("unix:///") else {
+            refuse("endpoint", endpoint, "only unix is supported, with the absolute path of a socket");
+            return None;
+        };
+        // `unix:///@name` is in Linux's abstract namespace.
+        let socket = path.strip_prefix('@').map_or_else(|| format!("/{path}"), |name| format!("\0{name}"));
+        let kms = Kms::new(name, socket.into(), Duration::from_nanos(nanos?), self.sealing.answered.clone());
+        self.sealing.plugins.push(kms.clone());
+        Some(Provider::Kms(kms))
+    }
+}
+
+/// Reads `deployments.apps`; `secrets` and `*.` are of the core group.
+fn resource(name: &str) -> GroupResource {
+    let (resource, group) = name.split_once('.').unwrap_or((name, ""));
+    GroupResource::new(group, resource)
+}
+
+/// Why a name would seal nothing, though it looks as if it did.
+fn misnamed(name: &str, resource: &GroupResource) -> Option<&'static str> {
+    Some(match (name, resource.group.as_str()) {
+        _ if name.chars().any(char::is_uppercase) => "resource name should not contain capital letters",
+        ("*", _) => "use '*.' to encrypt all the resources from core API group or *.* to encrypt all resources",
+        ("apiserveripinfo" | "serviceipallocations" | "servicenodeportallocations", _) => {
+            "resources which do not have REST API/s cannot be encrypted"
+        }
+        (_, "events.k8s.io") => {
+            "'*.events.k8s.io' objects are stored using the 'events' API group in etcd. Use 'events' instead in the config file"
+        }
+        (_, "extensions") => "'extensions' group has been removed and cannot be used for encryption",
+        (_, "*") if name != "*.*" => "encrypting the same resource across groups is not supported",
+        _ => return None,
+    })
+}

@@ -1,0 +1,160 @@
+//! Values that are sealed in the store, by an upstream EncryptionConfiguration.
+//!
+//! A resource has a list of providers. The first seals; each opens the values that have its prefix, such as
+//! `k8s:enc:aesgcm:v1:<key name>:`. What another than the first has opened is *stale*: any update writes it anew, and so keys
+//! are rotated. Keys that a plugin keeps are [`super::kms`]'s.
+
+mod cipher;
+mod configuration;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use trireme_machinery::gvk::GroupResource;
+
+use super::kms::Kms;
+use crate::error::{Error, ValueError};
+use cipher::Cipher;
+
+/// What every sealed value begins with.
+const SEALED: &[u8] = b"k8s:enc:";
+/// The reservations of node ports. No wildcard seals them: they are not served, so nobody could move them to a new key.
+const UNSERVED: &str = "rangeallocations";
+
+/// Which resources are sealed, and with what.
+#[derive(Clone, Default)]
+pub(crate) struct Sealing {
+    resources: HashMap<GroupResource, Vec<Provider>>,
+    plugins: Vec<Arc<Kms>>,
+    /// Changes when a plugin answers that it is well.
+    answered: Arc<watch::Sender<()>>,
+}
+
+/// A value of the store in the clear.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Opened {
+    /// The value.
+    pub(crate) value: Bytes,
+    /// Whether it would be sealed with another key now.
+    pub(crate) stale: bool,
+}
+
+#[derive(Clone)]
+enum Provider {
+    Identity,
+    Key { prefix: String, cipher: Arc<dyn Cipher> },
+    Kms(Arc<Kms>),
+}
+
+// === impl Sealing ===
+
+impl Sealing {
+    /// Reads an EncryptionConfiguration.
+    pub(crate) fn load(path: &Path) -> Result<Self, Error> {
+        let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
+        configuration::parse(&text).map_err(|why| Error::File { path: path.to_owned(), why })
+    }
+
+    /// The plugins that keep keys. Each wants its [`Kms::keep`] to run.
+    pub(crate) fn plugins(&self) -> &[Arc<Kms>] {
+        &self.plugins
+    }
+
+    /// Changes when a plugin answers: values that could not be read may be readable now.
+    pub(crate) fn answers(&self) -> watch::Receiver<()> {
+        self.answered.subscribe()
+    }
+
+    /// Has plugins tell the keys of these values that are not known here yet, so that [`Self::open`] finds them.
+    pub(crate) async fn learn<'v>(&self, values: impl Iterator<Item = &'v Bytes>) {
+        if self.plugins.is_empty() {
+            return;
+        }
+        for value in values {
+            if let Some((kms, sealed)) = self.plugin_of(value)
+                && let Err(error) = kms.learn(sealed).await
+            {
+                tracing::debug!(%error, "the key of a stored value can't be had");
+            }
+        }
+    }
+
+    /// Whether a value can't be opened before its plugin has told its key.
+    pub(crate) fn is_locked(&self, value: &Bytes) -> bool {
+        self.plugin_of(value).is_some_and(|(kms, sealed)| !kms.knows(sealed))
+    }
+
+    fn plugin_of<'v>(&self, value: &'v [u8]) -> Option<(&Arc<Kms>, &'v [u8])> {
+        self.plugins.iter().find_map(|kms| Some((kms, value.strip_prefix(kms.prefix().as_bytes())?)))
+    }
+
+    /// Those of the narrowest rule for a resource.
+    fn providers(&self, resource: &GroupResource) -> &[Provider] {
+        let named = |name: &GroupResource| self.resources.get(name);
+        let is_served = !resource.group.is_empty() || resource.resource != UNSERVED;
+        match named(resource).or_else(|| wildcards(resource).iter().find_map(named)) {
+            Some(providers) if is_served => providers,
+            _ => const { &[Provider::Identity] },
+        }
+    }
+
+    /// Seals a value for its key in the store.
+    pub(crate) fn seal(&self, resource: &GroupResource, store_key: &str, value: Bytes) -> Result<Bytes, Error> {
+        let first = self.providers(resource).first().ok_or(ValueError::Unsealable);
+        let sealed = first.and_then(|provider| provider.seal(store_key, value));
+        sealed.map_err(|source| Error::Value { key: store_key.to_owned(), source })
+    }
+
+    /// Opens a value of the store. Where there is a rule, one that is not sealed needs the provider `identity`.
+    pub(crate) fn open(&self, resource: &GroupResource, store_key: &str, value: &Bytes) -> Result<Opened, Error> {
+        let mut source = if value.starts_with(SEALED) { ValueError::Sealed } else { ValueError::Plain };
+        for (index, provider) in self.providers(resource).iter().enumerate() {
+            match provider.open(store_key, value) {
+                Some(Ok(Opened { value, stale })) => return Ok(Opened { value, stale: stale || index > 0 }),
+                Some(Err(error)) => source = error,
+                None => {}
+            }
+        }
+        Err(Error::Value { key: store_key.to_owned(), source })
+    }
+}
+
+/// The wildcards that cover a resource, the narrower first.
+fn wildcards(resource: &GroupResource) -> [GroupResource; 2] {
+    [GroupResource::new(&*resource.group, "*"), GroupResource::new("*", "*")]
+}
+
+// === impl Provider ===
+
+impl Provider {
+    fn seal(&self, store_key: &str, value: Bytes) -> Result<Bytes, ValueError> {
+        match self {
+            Self::Identity => Ok(value),
+            Self::Key { prefix, cipher } => {
+                let sealed = cipher.seal(store_key, &value).ok_or(ValueError::Unsealable)?;
+                Ok([prefix.as_bytes(), &sealed].concat().into())
+            }
+            Self::Kms(kms) => kms.seal(store_key, &value),
+        }
+    }
+
+    /// None if the value is another provider's.
+    fn open(&self, store_key: &str, value: &Bytes) -> Option<Result<Opened, ValueError>> {
+        match self {
+            Self::Identity => (!value.starts_with(SEALED)).then(|| Ok(Opened { value: value.clone(), stale: false })),
+            Self::Key { prefix, cipher } => {
+                let value = cipher.open(store_key, value.strip_prefix(prefix.as_bytes())?)?;
+                Some(Ok(Opened { value: value.into(), stale: false }))
+            }
+            Self::Kms(kms) => {
+                let opened = kms.open(store_key, value.strip_prefix(kms.prefix().as_bytes())?);
+                Some(opened.map(|(value, stale)| Opened { value, stale }))
+            }
+        }
+    }
+}

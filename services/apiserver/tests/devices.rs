@@ -1,0 +1,77 @@
+//! Who may do what to claims of devices. The words are those of upstream's `pkg/registry/resource/utils.go`.
+
+use serde_json::{Value, json};
+
+use crate::guards::grant;
+use crate::harness::{Answer, Cluster};
+
+const CLAIMS: &str = "/apis/resource.k8s.io/v1/namespaces/a/resourceclaims";
+const NO_ADMIN: &str = "adminAccess: Forbidden: admin access to devices requires the \
+                        `resource.kubernetes.io/admin-access: true` label on the containing namespace";
+
+fn claim(admin: bool) -> Value {
+    let request = json!({"name": "r", "exactly": {"deviceClassName": "c", "adminAccess": admin}});
+    json!({"metadata": {"name": "x"}, "spec": {"devices": {"requests": [request]}}})
+}
+
+fn allocated(admin: bool) -> Value {
+    let result = json!({"request": "r", "driver": "d.example.com", "pool": "p", "device": "d", "adminAccess": admin});
+    let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n"]}]}]);
+    json!({"allocation": {"devices": {"results": [result]}, "nodeSelector": {"nodeSelectorTerms": terms}}})
+}
+
+#[track_caller]
+fn assert_refused(answer: &Answer, why: &str) {
+    assert!(answer.status == 422 && answer.message().contains(why), "{}", answer.text);
+}
+
+#[tokio::test]
+async fn admin_access_is_for_labelled_namespaces() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let why = format!("invalid: spec.devices.requests[0].{NO_ADMIN}");
+    assert_refused(&cluster.post(CLAIMS, &claim(true)).await, &why);
+    let template = json!({"metadata": {"name": "x"}, "spec": {"spec": claim(true)["spec"]}});
+    assert_refused(
+        &cluster.post("/apis/resource.k8s.io/v1/namespaces/a/resourceclaimtemplates", &template).await,
+        &why,
+    );
+    let labels = json!({"resource.kubernetes.io/admin-access": "true"});
+    cluster.merge("/api/v1/namespaces/a", &json!({"metadata": {"labels": labels}})).await;
+    assert_eq!(cluster.post(CLAIMS, &claim(true)).await.status, 201);
+}
+
+#[tokio::test]
+async fn the_parts_of_a_status_take_their_own_rights() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    assert_eq!(cluster.post(CLAIMS, &claim(false)).await.status, 201);
+    let allow = async |namespace: &str, verb: &str, resource: &str| {
+        let rule = json!({"apiGroups": ["resource.k8s.io"], "resources": [resource], "verbs": [verb]});
+        grant(&cluster, namespace, rule).await;
+    };
+    let patch = async |node: &str, status: Value| {
+        let headers = [
+            ("impersonate-user", "system:serviceaccount:a:driver"),
+            ("impersonate-extra-authentication.kubernetes.io%2fnode-name", node),
+            ("content-type", "application/merge-patch+json"),
+        ];
+        cluster.send("PATCH", &format!("{CLAIMS}/x/status"), &headers, &json!({"status": status}).to_string()).await
+    };
+    allow("a", "patch", "*").await;
+    let why = r#"requires resource="resourceclaims/binding", verb="patch" permission: resourceclaims.resource.k8s.io is forbidden"#;
+    assert_refused(&patch("n", allocated(false)).await, why);
+    allow("", "patch", "resourceclaims/binding").await;
+    assert_refused(&patch("n", allocated(true)).await, &format!("status.allocation.devices.results[0].{NO_ADMIN}"));
+    assert_eq!(patch("n", allocated(false)).await.status, 200);
+
+    let devices = || json!({"devices": [{"driver": "d.example.com", "pool": "p", "device": "d"}]});
+    assert_refused(&patch("n", devices()).await, r#"verb="[associated-node:patch arbitrary-node:patch]" permission"#);
+    allow("a", "associated-node:patch", "resourceclaims/driver").await;
+    let why =
+        r#"verb="[arbitrary-node:patch]" permission: resourceclaims.resource.k8s.io "d.example.com" is forbidden"#;
+    assert_refused(&patch("m", devices()).await, why);
+    assert_eq!(patch("n", devices()).await.status, 200);
+    assert_refused(&patch("m", json!({"devices": null})).await, why);
+    assert_eq!(patch("m", json!({"allocation": null, "devices": null})).await.status, 200);
+}

@@ -1,0 +1,80 @@
+//! An update that changes nothing moves an object to the current key, storage version and defaults, once.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use crate::definitions::{CRONTABS, DEFINITION, DEFINITIONS, definition, served};
+use crate::harness::Cluster;
+
+/// Starts the API server anew with these providers for Secrets.
+async fn restart(cluster: &mut Cluster, providers: &[&Value]) {
+    let rules = json!([{"resources": ["secrets"], "providers": providers}]);
+    let file =
+        json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": rules});
+    cluster.kill_api();
+    std::fs::write(cluster.pki("encryption.yaml"), file.to_string()).unwrap();
+    cluster.start_api(&[]);
+    cluster.ready().await;
+}
+
+/// The steps of "Encrypting Confidential Data at Rest". Each round drops the key that the one before has replaced.
+#[tokio::test]
+async fn secrets_move_from_key_to_key() {
+    const SECRET: &str = "/api/v1/namespaces/a/secrets/s";
+    let key = |number: u8| json!({"name": format!("key{number}"), "secret": STANDARD.encode([number; 32])});
+    let mut former = json!({"identity": {}});
+    let mut cluster = Cluster::new();
+    cluster.start_store();
+    restart(&mut cluster, &[&former]).await;
+    cluster.namespace("a").await;
+    let secret = json!({"metadata": {"name": "s"}, "data": {"word": "aGlkZGVu"}});
+    cluster.post("/api/v1/namespaces/a/secrets", &secret).await;
+    for (provider, prefix) in [
+        (json!({"aescbc": {"keys": [key(1)]}}), "k8s:enc:aescbc:v1:key1:"),
+        (json!({"aescbc": {"keys": [key(2), key(1)]}}), "k8s:enc:aescbc:v1:key2:"),
+        (json!({"secretbox": {"keys": [key(3)]}}), "k8s:enc:secretbox:v1:key3:"),
+        (json!({"identity": {}}), "{"),
+        (json!({"aesgcm": {"keys": [key(4)]}}), "k8s:enc:aesgcm:v1:key4:"),
+    ] {
+        restart(&mut cluster, &[&provider, &former]).await;
+        assert!(!cluster.rewrite(&format!("{SECRET}?dryRun=All")).await);
+        assert!(cluster.rewrite(SECRET).await && !cluster.rewrite(SECRET).await, "{prefix}");
+        assert!(cluster.stored("/registry/secrets/a/s").await.starts_with(prefix.as_bytes()), "{prefix}");
+        former = provider;
+    }
+    restart(&mut cluster, &[&former]).await;
+    assert_eq!(cluster.get(SECRET).await.json()["data"], secret["data"]);
+}
+
+/// The steps of "Upgrade existing objects to a new stored version".
+#[tokio::test]
+async fn custom_resources_move_to_new_defaults_and_a_new_storage_version() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
+    served(&cluster).await;
+    cluster.post(CRONTABS, &json!({"metadata": {"name": "x"}, "spec": {"image": "i"}})).await;
+    let object = format!("{CRONTABS}/x");
+    assert!(!cluster.rewrite(&object).await);
+
+    let version = |name: &str, storage: bool| {
+        let schema = &definition(&json!({"type": "integer", "default": 1}))["spec"]["versions"][0]["schema"];
+        json!({"name": name, "served": true, "storage": storage, "schema": schema})
+    };
+    let change =
+        async |versions: Value| cluster.merge(DEFINITION, &json!({"spec": {"versions": versions}})).await.status;
+    let migrate = async || -> Value {
+        cluster.found("a write", async || cluster.rewrite(&object).await.then_some(())).await;
+        assert!(!cluster.rewrite(&object).await);
+        serde_json::from_slice(&cluster.stored("/registry/stable.example.com/crontabs/a/x").await).unwrap()
+    };
+    assert_eq!(change(json!([version("v1", true)])).await, 200);
+    assert_eq!(migrate().await["spec"]["replicas"], 1);
+    assert_eq!(change(json!([version("v1", false), version("v2", true)])).await, 200);
+    assert_eq!(migrate().await["apiVersion"], "stable.example.com/v2");
+
+    assert_eq!(change(json!([version("v2", true)])).await, 422);
+    cluster.merge(&format!("{DEFINITION}/status"), &json!({"status": {"storedVersions": ["v2"]}})).await;
+    assert_eq!(change(json!([version("v2", true)])).await, 200);
+}

@@ -1,0 +1,115 @@
+//! What nests deeply is served as any other object, or refused. Nothing of it ends the server.
+
+use serde_json::json;
+
+use crate::harness::{Answer, Cluster};
+
+const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const NESTS: &str = "/apis/example.com/v1/nests";
+const FREE: &str = r#"{"type":"object","x-kubernetes-preserve-unknown-fields":true}"#;
+const APPLY: &str = "application/apply-patch+yaml";
+const MERGE: &str = "application/merge-patch+json";
+/// Close to the most that is kept.
+const DEEP: usize = 990;
+
+/// Texts, since the stack of a test has no room for such trees.
+fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
+    format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
+}
+
+fn maps(inner: &str, depth: usize) -> String {
+    nested(r#"{"a":"#, inner, "}", depth)
+}
+
+fn nest(name: &str, spec: &str) -> String {
+    format!(r#"{{"apiVersion":"example.com/v1","kind":"Nest","metadata":{{"name":"{name}"}},"spec":{spec}}}"#)
+}
+
+async fn define(cluster: &Cluster, spec: &str) {
+    let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {"spec": "SPEC"}}});
+    let definition = json!({"metadata": {"name": "nests.example.com"}, "spec": {
+        "group": "example.com", "scope": "Cluster", "names": {"plural": "nests", "kind": "Nest"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+    }});
+    is(201, &cluster.send("POST", DEFINITIONS, &[], definition.to_string().replace("\"SPEC\"", spec)).await);
+    cluster.found("the kind is served", || async { (cluster.get(NESTS).await.status == 200).then_some(()) }).await;
+}
+
+async fn patch(cluster: &Cluster, name: &str, form: &str, body: &str) -> Answer {
+    let force = if form == APPLY { "&force=true" } else { "" };
+    cluster.send("PATCH", &format!("{NESTS}/{name}?fieldManager=m{force}"), &[("content-type", form)], body).await
+}
+
+#[track_caller]
+fn is(status: u16, answer: &Answer) {
+    assert_eq!(answer.status, status, "{:.400}", answer.text);
+}
+
+#[tokio::test]
+async fn a_deep_object_is_changed_read_and_there_after_a_restart() {
+    let mut cluster = Cluster::start().await;
+    define(&cluster, FREE).await;
+    is(201, &cluster.send("POST", NESTS, &[], nest("x", &maps("1", DEEP))).await);
+    is(200, &patch(&cluster, "x", MERGE, &nest("x", &maps("2", DEEP))).await);
+    is(200, &patch(&cluster, "x", APPLY, &nest("x", &maps("3", DEEP))).await);
+    let replace = json!([{"op": "replace", "path": format!("/spec{}", "/a".repeat(DEEP)), "value": "innermost"}]);
+    is(200, &patch(&cluster, "x", "application/json-patch+json", &replace.to_string()).await);
+
+    cluster.kill_api();
+    cluster.start_api(&[]);
+    cluster.ready().await;
+    let read = cluster.get(&format!("{NESTS}/x")).await;
+    assert!(read.text.contains(&maps("\"innermost\"", DEEP)), "{:.400}", read.text);
+    is(200, &cluster.send("PUT", &format!("{NESTS}/x"), &[], &read.text).await);
+    for (accept, shown) in [
+        ("application/yaml", "a: innermost"),
+        ("application/json;as=Table;g=meta.k8s.io;v=v1", "innermost"),
+        ("application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", "f:a"),
+    ] {
+        let list = cluster.send("GET", &format!("{NESTS}?includeObject=Object"), &[("accept", accept)], "").await;
+        assert!(list.text.contains(shown), "{accept}: {:.400}", list.text);
+    }
+    is(200, &cluster.delete(&format!("{NESTS}/x")).await);
+}
+
+#[tokio::test]
+async fn what_is_too_deep_is_refused_by_every_verb() {
+    let cluster = Cluster::start().await;
+    define(&cluster, FREE).await;
+    is(201, &cluster.send("POST", NESTS, &[], nest("x", "{}")).await);
+    let before = cluster.get(NESTS).await.json()["items"].take();
+    // The first becomes too deep by its managed fields.
+    for depth in [997, 1001, 9_000, 100_000] {
+        let spec = maps("1", depth);
+        let yaml = format!("---\n{}", nest("y", &spec));
+        for refused in [
+            cluster.send("POST", NESTS, &[], nest("y", &spec)).await,
+            cluster.send("POST", NESTS, &[("content-type", "application/yaml")], &yaml).await,
+            patch(&cluster, "y", APPLY, &yaml).await,
+            patch(&cluster, "x", APPLY, &nest("x", &spec)).await,
+            patch(&cluster, "x", MERGE, &nest("x", &spec)).await,
+        ] {
+            assert!([400, 422].contains(&refused.status), "{depth}: {:.400}", refused.text);
+        }
+    }
+    assert_eq!(cluster.get(NESTS).await.json()["items"], before);
+}
+
+#[tokio::test]
+async fn a_deep_schema_with_a_deep_rule_judges_and_is_published() {
+    const LEVELS: usize = 480;
+    let cluster = Cluster::start().await;
+    let rule = json!({"rule": nested("(", "self > 1", ")", 240), "message": "too small"});
+    let leaf = json!({"type": "integer", "x-kubernetes-validations": [rule]}).to_string();
+    define(&cluster, &nested(r#"{"type":"object","properties":{"a":"#, &leaf, "}}", LEVELS)).await;
+    is(201, &cluster.send("POST", NESTS, &[], nest("x", &maps("2", LEVELS))).await);
+    let refused = patch(&cluster, "x", APPLY, &nest("x", &maps("1", LEVELS))).await;
+    assert!(refused.message().ends_with("too small"), "{:.400}", refused.text);
+    for (path, accept) in [
+        ("/openapi/v3/apis/example.com/v1", "application/json"),
+        ("/openapi/v2", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"),
+        (DEFINITIONS, "application/vnd.kubernetes.protobuf"),
+    ] {
+        assert!(cluster.send("GET", path, &[("accept", accept)], "").await.text.contains("too small"), "{path}");
+    }
+}

@@ -1,0 +1,249 @@
+//! Field managers and server-side apply, beyond what the golden record has. What is expected is what structured-merge-diff and
+//! apimachinery's `managedfields` do.
+
+use serde_json::{Value, json};
+use trireme_machinery::meta;
+
+use crate::harness::{Answer, Cluster};
+
+const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/widgets.example.com";
+pub(crate) const V1: &str = "/apis/example.com/v1/widgets/w";
+pub(crate) const V2: &str = "/apis/example.com/v2/widgets/w";
+
+/// Applies a configuration. More of the query may follow the manager's name.
+pub(crate) async fn apply(cluster: &Cluster, path: &str, manager: &str, config: &Value) -> Answer {
+    let form = [("content-type", "application/apply-patch+yaml")];
+    cluster.send("PATCH", &format!("{path}?fieldManager={manager}"), &form, config.to_string()).await
+}
+
+/// The object after an apply that succeeds.
+pub(crate) async fn applied(cluster: &Cluster, path: &str, manager: &str, config: &Value) -> Value {
+    let answer = apply(cluster, path, manager, config).await;
+    assert!(answer.status < 300, "{}", answer.text);
+    answer.json()
+}
+
+/// With whom an apply has its one conflict, and about what.
+pub(crate) async fn conflict(cluster: &Cluster, path: &str, manager: &str, config: &Value) -> String {
+    let answer = apply(cluster, path, manager, config).await;
+    assert_eq!(answer.status, 409, "{}", answer.text);
+    answer.message().replace("Apply failed with 1 conflict: conflict with ", "")
+}
+
+/// The names of an object's managers, sorted.
+pub(crate) fn managers(object: &Value) -> Vec<&str> {
+    let mut names: Vec<_> = meta::managed_fields(object).iter().filter_map(|entry| entry["manager"].as_str()).collect();
+    names.sort_unstable();
+    names
+}
+
+/// The entry of one manager.
+pub(crate) fn entry<'a>(object: &'a Value, manager: &str) -> &'a Value {
+    meta::managed_fields(object).iter().find(|entry| entry["manager"] == manager).unwrap_or(&Value::Null)
+}
+
+/// A version of Widgets whose spec has these numbers. v2 is stored.
+pub(crate) fn version(name: &str, numbers: &[&str]) -> Value {
+    let numbers: Value = numbers.iter().map(|name| (*name, json!({"type": "integer", "maximum": 100}))).collect();
+    let schema = json!({"type": "object", "properties": {"spec": {"type": "object", "properties": numbers}}});
+    let scale = json!({"specReplicasPath": ".spec.a", "statusReplicasPath": ".status.a"});
+    json!({
+        "name": name, "served": true, "storage": name == "v2", "schema": {"openAPIV3Schema": schema},
+        "subresources": {"scale": scale},
+    })
+}
+
+/// Defines Widgets, for the first time or anew.
+pub(crate) async fn define(cluster: &Cluster, versions: &[Value]) {
+    let names = json!({"plural": "widgets", "kind": "Widget"});
+    let definition = json!({
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "widgets.example.com"},
+        "spec": {"group": "example.com", "scope": "Cluster", "names": names, "versions": versions},
+    });
+    applied(cluster, DEFINITION, "test", &definition).await;
+    let listed = || async { (cluster.get("/apis/example.com/v2/widgets").await.status == 200).then_some(()) };
+    cluster.found("widgets are served", listed).await;
+}
+
+pub(crate) fn widget(version: &str, spec: Value) -> Value {
+    json!({"apiVersion": format!("example.com/{version}"), "kind": "Widget", "metadata": {"name": "w"}, "spec": spec})
+}
+
+fn config_map(data: Value) -> Value {
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}, "data": data})
+}
+
+#[tokio::test]
+async fn the_versions_of_a_custom_resource_have_the_same_managers() {
+    let cluster = Cluster::start().await;
+    define(&cluster, &[version("v1", &["a", "b"]), version("v2", &["a", "b", "c"])]).await;
+    applied(&cluster, V1, "old", &widget("v1", json!({"a": 1, "b": 1}))).await;
+    assert_eq!(conflict(&cluster, V2, "new", &widget("v2", json!({"a": 2}))).await, r#""old": .spec.a"#);
+
+    applied(&cluster, V2, "new", &widget("v2", json!({"a": 1, "c": 1}))).await;
+    let shared = applied(&cluster, V2, "new", &widget("v2", json!({"b": 1}))).await;
+    assert_eq!(shared["spec"], json!({"a": 1, "b": 1}));
+    let moved = applied(&cluster, V2, "old", &widget("v2", json!({"c": 2}))).await;
+    assert_eq!(moved["spec"], json!({"b": 1, "c": 2}));
+    assert_eq!(entry(&moved, "old")["apiVersion"], "example.com/v2");
+}
+
+#[tokio::test]
+async fn a_manager_lasts_as_long_as_its_version_is_defined() {
+    let cluster = Cluster::start().await;
+    let [mut v1, v2] = ["v1", "v2"].map(|name| version(name, &["a"]));
+    define(&cluster, &[v1.clone(), v2.clone()]).await;
+    applied(&cluster, V1, "old", &widget("v1", json!({"a": 1}))).await;
+    v1["served"] = json!(false);
+    define(&cluster, &[v1, v2.clone()]).await;
+    cluster.found("v1 is not served", || async { (cluster.get(V1).await.status == 404).then_some(()) }).await;
+    let config = widget("v2", json!({"a": 2}));
+    assert_eq!(conflict(&cluster, V2, "new", &config).await, r#""old": .spec.a"#);
+
+    define(&cluster, &[v2]).await;
+    let taken = || async { Some(apply(&cluster, V2, "new", &config).await).filter(|answer| answer.status == 200) };
+    assert_eq!(managers(&cluster.found("v1 is gone", taken).await.json()), ["new"]);
+}
+
+#[tokio::test]
+async fn who_owned_a_part_of_what_becomes_atomic_owns_all_of_it() {
+    let cluster = Cluster::start().await;
+    let mut v2 = version("v2", &["a", "b"]);
+    define(&cluster, &[v2.clone()]).await;
+    applied(&cluster, V2, "first", &widget("v2", json!({"a": 1}))).await;
+    v2["schema"]["openAPIV3Schema"]["properties"]["spec"]["x-kubernetes-map-type"] = json!("atomic");
+    define(&cluster, &[v2]).await;
+    let config = widget("v2", json!({"b": 1}));
+    let refused = || async { (apply(&cluster, V2, "second&dryRun=All", &config).await.status == 409).then_some(()) };
+    cluster.found("the spec is atomic", refused).await;
+    assert_eq!(conflict(&cluster, V2, "second", &config).await, r#""first": .spec"#);
+}
+
+#[tokio::test]
+async fn a_map_in_the_place_of_a_number_is_a_conflict() {
+    let cluster = Cluster::start().await;
+    let mut v2 = version("v2", &["a"]);
+    v2["schema"]["openAPIV3Schema"]["properties"]["spec"]["x-kubernetes-preserve-unknown-fields"] = json!(true);
+    define(&cluster, &[v2]).await;
+    applied(&cluster, V2, "first", &widget("v2", json!({"any": 1}))).await;
+    assert_eq!(
+        conflict(&cluster, V2, "second", &widget("v2", json!({"any": {"x": 1}}))).await,
+        r#""first": .spec.any"#
+    );
+}
+
+#[tokio::test]
+async fn a_field_of_a_built_in_kind_is_owned_under_each_of_its_names() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let [v1, v2] = ["v1", "v2"].map(|v| format!("/apis/autoscaling/{v}/namespaces/a/horizontalpodautoscalers/h"));
+    let scaler = |version: &str, mut spec: Value| {
+        spec["scaleTargetRef"] = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"});
+        let api_version = format!("autoscaling/{version}");
+        json!({"apiVersion": api_version, "kind": "HorizontalPodAutoscaler", "metadata": {"name": "h"}, "spec": spec})
+    };
+    let cpu = |percent: i32| {
+        let target = json!({"type": "Utilization", "averageUtilization": percent});
+        json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}])
+    };
+    let spec = json!({"minReplicas": 2, "maxReplicas": 5, "targetCPUUtilizationPercentage": 50});
+    applied(&cluster, &v1, "old", &scaler("v1", spec)).await;
+    let told = conflict(&cluster, &v2, "new", &scaler("v2", json!({"metrics": cpu(60)}))).await;
+    assert_eq!(told, r#""old": .spec.targetCPUUtilizationPercentage"#);
+
+    applied(&cluster, &v2, "new", &scaler("v2", json!({"minReplicas": 2, "maxReplicas": 5}))).await;
+    let shared = applied(&cluster, &v2, "new", &scaler("v2", json!({"metrics": cpu(50)}))).await;
+    assert_eq!([&shared["spec"]["minReplicas"], &shared["spec"]["maxReplicas"]], [2, 5]);
+    let moved = applied(&cluster, &v2, "old", &scaler("v2", json!({"maxReplicas": 5}))).await;
+    assert_eq!((&moved["spec"]["minReplicas"], &moved["spec"]["metrics"]), (&json!(1), &cpu(50)));
+}
+
+#[tokio::test]
+async fn the_oldest_updaters_are_folded_version_by_version() {
+    let cluster = Cluster::start().await;
+    define(&cluster, &[version("v1", &["a"]), version("v2", &["a"])]).await;
+    applied(&cluster, V2, "applier", &widget("v2", json!({"a": 1}))).await;
+    for (path, name) in [V1, V2].into_iter().cycle().zip('b'..='n') {
+        let patch = json!({"metadata": {"labels": {name.to_string(): ""}}});
+        cluster.merge(&format!("{path}?fieldManager={name}"), &patch).await;
+    }
+    let object = cluster.get(V2).await.json();
+    assert_eq!(managers(&object).join(" "), "ancient-changes ancient-changes applier g h i j k l m n");
+    let is_of_v2 = |entry: &&Value| entry["manager"] == "ancient-changes" && entry["apiVersion"] == "example.com/v2";
+    let ancient = meta::managed_fields(&object).iter().find(is_of_v2).unwrap();
+    assert_eq!(ancient["fieldsV1"], json!({"f:metadata": {"f:labels": {"f:c": {}, "f:e": {}}}}));
+}
+
+#[tokio::test]
+async fn null_takes_from_a_map_only_what_its_manager_applied() {
+    let cluster = Cluster::start().await;
+    let path = cluster.namespace("a").await + "/c";
+    applied(&cluster, &path, "one", &config_map(json!({"a": "1"}))).await;
+    applied(&cluster, &path, "other", &config_map(json!({"b": "1"}))).await;
+    assert_eq!(applied(&cluster, &path, "other", &config_map(Value::Null)).await["data"], json!({"a": "1"}));
+}
+
+#[tokio::test]
+async fn managers_are_cleared_by_an_empty_list_or_entry() {
+    let cluster = Cluster::start().await;
+    let (path, config) = (cluster.namespace("a").await + "/c", config_map(json!({"a": "1"})));
+    for none in [json!([]), json!([{}])] {
+        let mut cleared = config.clone();
+        cleared["metadata"]["managedFields"] = none;
+        applied(&cluster, &path, "one", &config).await;
+        let put = cluster.put(&path, &cleared).await;
+        applied(&cluster, &path, "one", &config).await;
+        for answer in [put, cluster.merge(&path, &cleared).await] {
+            assert_eq!((answer.status, &answer.json()["metadata"]["managedFields"]), (200, &Value::Null));
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_update_that_cannot_be_tracked_leaves_the_managers() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let path = "/api/v1/namespaces/a/serviceaccounts/s";
+    let account =
+        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "s", "labels": {"a": "b"}}});
+    applied(&cluster, path, "one", &account).await;
+    assert_eq!(managers(&cluster.merge(path, &json!({"secrets": [{"kind": "Secret"}]})).await.json()), ["one"]);
+}
+
+#[tokio::test]
+async fn kubectl_has_no_conflicts_with_its_own_client_side_apply() {
+    const LAST: &str = "kubectl.kubernetes.io/last-applied-configuration";
+    let cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    let (path, mut first) = (format!("{maps}/c"), config_map(json!({"a": "1", "b": "1"})));
+    first["metadata"]["annotations"] = json!({LAST: first.to_string()});
+    cluster.post(&format!("{maps}?fieldManager=kubectl-client-side-apply"), &first).await;
+    cluster.merge(&format!("{path}?fieldManager=other"), &json!({"data": {"b": "2"}})).await;
+    let told = conflict(&cluster, &path, "kubectl", &config_map(json!({"a": "3", "b": "3"}))).await;
+    assert_eq!(told, r#""other" using v1: .data.b"#);
+
+    let moved = applied(&cluster, &path, "kubectl", &config_map(json!({"a": "<"}))).await;
+    let noted = r#"{"apiVersion":"v1","data":{"a":"\u003c"},"kind":"ConfigMap","metadata":{"name":"c"}}"#;
+    assert_eq!(moved["metadata"]["annotations"][LAST], format!("{noted}\n"));
+}
+
+#[tokio::test]
+async fn subresources_take_apply_a_manager_and_a_dry_run() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let path = "/api/v1/namespaces/a/pods/p";
+    let pod = |part: &str, value| json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, part: value});
+    let sized = |cpu| json!({"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cpu": cpu}}}]});
+    applied(&cluster, path, "maker", &pod("spec", sized("1"))).await;
+    for (subresource, config) in [
+        ("status", pod("status", json!({"message": "m"}))),
+        ("resize", pod("spec", sized("2"))),
+        ("ephemeralcontainers", pod("spec", json!({"ephemeralContainers": [{"name": "e", "image": "i"}]}))),
+    ] {
+        let tried = applied(&cluster, &format!("{path}/{subresource}"), "m&force=true&dryRun=All", &config).await;
+        assert_eq!(entry(&tried, "m")["subresource"], subresource, "{tried}");
+    }
+    assert_eq!(managers(&cluster.get(path).await.json()), ["maker"]);
+}
