@@ -7,6 +7,7 @@ mod conformance;
 mod docker;
 mod facts;
 mod figures;
+mod fuzz;
 mod golden;
 mod images;
 mod ledger;
@@ -94,6 +95,8 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Feeds made-up bodies, patches, selectors and expressions to the code that reads them, guided by coverage.
+    Fuzz(fuzz::Options),
     /// Makes the table of facts of the built-in kinds anew from the Go modules of Kubernetes.
     Facts,
 }
@@ -126,6 +129,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Golden(options) => golden::run(&options),
         Command::Conformance(options) => conformance::run(&options),
         Command::Figures { arguments } => figures::run(&arguments),
+        Command::Fuzz(options) => fuzz::run(&options),
         Command::Facts => facts::run(),
     }
     .map(|()| ExitCode::SUCCESS)

@@ -30,7 +30,7 @@ pub(crate) fn all() -> anyhow::Result<()> {
         println!("test: no golden records here (TRIREME_GOLDEN, by default ../shared/golden): they were not replayed");
         return Ok(());
     }
-    golden::replay(&golden::Options::gate())
+    golden::replay(&golden::Options::default())
 }
 
 /// The tests of the whole. They need root and containerd.

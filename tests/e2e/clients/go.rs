@@ -1,7 +1,6 @@
 //! client-go and controller-runtime, one program for both: `tests/clients/go`.
 //!
-//! Go compiles for about five minutes of processor time when it does so first, so the gate leaves these out:
-//! `cargo xtask e2e --run-ignored only clients::go`.
+//! Go compiles for some minutes when it does so first.
 
 use std::{
     path::PathBuf,
@@ -17,7 +16,6 @@ use crate::support::Ending;
 
 /// As the components of Kubernetes use it: nothing but protobuf both ways, an informer, an elected leader.
 #[test]
-#[ignore = "needs Go, its module proxy, and minutes of compiling the first time"]
 fn client_go_works_in_protobuf_alone() -> anyhow::Result<()> {
     let (_folder, program) = build()?;
     let cluster = Cluster::up(Options::new("--only store,apiserver"))?;
@@ -30,7 +28,6 @@ fn client_go_works_in_protobuf_alone() -> anyhow::Result<()> {
 
 /// A manager with its cache, its finalizer and its lease.
 #[test]
-#[ignore = "needs Go, its module proxy, and minutes of compiling the first time"]
 fn a_controller_made_with_controller_runtime_does_its_work() -> anyhow::Result<()> {
     let (_folder, program) = build()?;
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
@@ -51,6 +48,7 @@ fn build() -> anyhow::Result<(TempDir, PathBuf)> {
     let program = made.path().join("clients");
     let mut go = Command::new("go");
     go.args(["build", "-trimpath", "-o"]).arg(&program).arg(".").current_dir(folder().join("go"));
+    go.env("CGO_ENABLED", "0");
     kubectl::run(go, "")?.ok()?;
     Ok((made, program))
 }

@@ -26,7 +26,7 @@ pub(crate) struct Kit {
 
 impl Kit {
     /// The one in the cache, if it is whole.
-    pub(crate) fn standing() -> Option<Self> {
+    fn standing() -> Option<Self> {
         let kit = Self { recipes: paths::conformance()?, folder: paths::cache().join("conformance") };
         // The list of images is written last.
         kit.folder.join("img/oci/names.json").is_file().then_some(kit)

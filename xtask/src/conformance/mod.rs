@@ -55,18 +55,16 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     hold(&Kit::made()?, options)
 }
 
-/// The quick tests, if the kit is there.
+/// The quick tests, if there are recipes for the kit.
 ///
 /// # Errors
 /// As [`run`].
 pub(crate) fn gate() -> anyhow::Result<()> {
-    let Some(kit) = Kit::standing() else {
-        println!(
-            "test: the kit of the conformance tests is not built (`cargo xtask conformance` does it): none was run"
-        );
+    if paths::conformance().is_none() {
+        println!("test: no recipes of the conformance tests here (TRIREME_CONFORMANCE): none was run");
         return Ok(());
-    };
-    hold(&kit, &Options { groups: vec![], quick: true, update: false, processes: SIDE_BY_SIDE })
+    }
+    hold(&Kit::made()?, &Options { groups: vec![], quick: true, update: false, processes: SIDE_BY_SIDE })
 }
 
 fn hold(kit: &Kit, options: &Options) -> anyhow::Result<()> {

@@ -55,15 +55,6 @@ enum What {
     Store,
 }
 
-impl Options {
-    /// What the gate replays: every group that is served. Cases of 10 (custom resources) and some of 09 (policies in CEL)
-    /// would wait 20 s each for what is not established yet.
-    pub(crate) fn gate() -> Self {
-        let groups = ["01", "02", "03", "04", "05", "06", "07", "08", "11", "12"];
-        Self { groups: groups.map(str::to_owned).into(), ..Self::default() }
-    }
-}
-
 /// A cluster of these parts alone.
 fn start(only: &str, members: u8) -> anyhow::Result<Cluster> {
     Cluster::up(["--only", only, "--store-members", &members.to_string()])

@@ -1,0 +1,64 @@
+//! `cargo xtask fuzz`: the targets of `fuzz/` under libFuzzer, by `cargo fuzz` on the stable toolchain.
+
+use std::{fs, path::PathBuf};
+
+use anyhow::Context as _;
+
+use crate::{
+    paths,
+    run::{cargo, command, output, run as execute},
+};
+
+const CARGO_FUZZ: &str = "0.13.1";
+/// What the threads of a service have, in bytes.
+const STACK: usize = 128 << 20;
+
+/// What to fuzz, and how long.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Only these targets, such as `yaml`.
+    targets: Vec<String>,
+    /// How long each runs.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// Without optimisation: built in a third of the time, and several times slower.
+    #[arg(long)]
+    dev: bool,
+}
+
+/// Runs one target after the other. What they find worth keeping stays in `fuzz/corpus` for the next time.
+///
+/// # Errors
+/// Something can't be built, or a target fails: its input is in `fuzz/artifacts` then.
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let (program, folder) = (installed()?, paths::root().join("fuzz"));
+    // The versions that the services are built with.
+    fs::copy(paths::root().join("Cargo.lock"), folder.join("Cargo.lock")).context("Cargo.lock")?;
+    let mut targets = options.targets.clone();
+    if targets.is_empty() {
+        targets.extend(output(command(&program).arg("list"))?.lines().map(str::to_owned));
+    }
+    for target in targets {
+        let corpus = folder.join("corpus").join(&target);
+        fs::create_dir_all(&corpus).with_context(|| corpus.display().to_string())?;
+        let mut fuzz = command("prlimit");
+        // Sanitizers need a nightly toolchain, and are for unsafe code.
+        fuzz.arg(format!("--stack={STACK}:")).arg(&program).args(["run", "--sanitizer=none"]);
+        fuzz.args(options.dev.then_some("--dev")).arg("--target-dir").arg(paths::target().join("fuzz"));
+        fuzz.arg(&target).arg(corpus).arg(folder.join("seeds").join(&target));
+        fuzz.args(["--", "-timeout=30", "-verbosity=0", "-print_funcs=0", "-print_final_stats=1"]);
+        execute(fuzz.arg(format!("-max_total_time={}", options.seconds)))?;
+    }
+    Ok(())
+}
+
+fn installed() -> anyhow::Result<PathBuf> {
+    let root = paths::cache().join("tools").join(format!("cargo-fuzz-{CARGO_FUZZ}"));
+    let program = root.join("bin/cargo-fuzz");
+    if !program.exists() {
+        let mut install = cargo();
+        install.args(["install", "cargo-fuzz", "--locked", "--debug", "--version", CARGO_FUZZ, "--root"]).arg(root);
+        execute(install.env_remove("CARGO_TARGET_DIR"))?;
+    }
+    Ok(program)
+}
