@@ -49,6 +49,13 @@ impl Env {
         self
     }
 
+    /// Takes a variable away.
+    #[must_use]
+    pub fn without(mut self, name: &str) -> Self {
+        self.variables.remove(name);
+        self
+    }
+
     /// Lets expressions make objects, `Name{field: value}`, and paths of patches with `jsonpatch.escapeKey`.
     #[must_use]
     pub fn objects(mut self, find: FindObject) -> Self {

@@ -84,11 +84,9 @@ impl Node {
         self.size.unwrap_or(Range::UNKNOWN)
     }
 
-    /// The place of what is below it.
+    /// The place of what is below it. Below what has no place the step stands where a variable's name would, as in cel-go. So a part
+    /// of `self.split('/')` counts as large as `self`, and definitions count on that.
     fn below(&self, step: &str) -> Vec<Rc<str>> {
-        if self.path.is_empty() {
-            return Vec::new();
-        }
         self.path.iter().cloned().chain([step.into()]).collect()
     }
 }
@@ -139,7 +137,8 @@ impl Estimator<'_> {
             }
             Kind::Fold(fold) => self.fold(fold),
         };
-        if let Some(max) = self.told(&node.path) {
+        let is_open = node.size.is_none() || matches!(expr.kind, Kind::Ident(_));
+        if let Some(max) = self.told(&node.path).filter(|_| is_open) {
             node.size = Some(Range { min: 0, max });
         } else if node.size.is_none() {
             node.size = size_of(&expr.ty);
@@ -214,7 +213,9 @@ impl Estimator<'_> {
         let texts = match &expr.ty {
             Type::List(item) if matches!(**item, Type::String | Type::Bytes) => {
                 let made = arg.inside.map(|(_, item)| item.max);
-                let max = made.or_else(|| self.told(&arg.below("@items"))).unwrap_or(u64::MAX);
+                let max = made
+                    .or_else(|| self.told(&arg.below("@items")).filter(|_| !arg.path.is_empty()))
+                    .unwrap_or(u64::MAX);
                 Some(Range { min: 0, max })
             }
             _ => None,

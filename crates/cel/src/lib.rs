@@ -52,7 +52,7 @@ pub use error::Error;
 pub use estimate::{Range, Sizes};
 pub use expression::Expression;
 pub use interrupt::Interrupt;
-pub use library::{authorizer, pattern};
+pub use library::{authorizer, is_request_uri, pattern};
 pub use meter::{Meter, limit};
 pub use names::{escape, unescape};
 pub use program::{Program, Variables};

@@ -50,6 +50,12 @@ pub trait Hooks: fmt::Debug + Send + Sync {
         let _ = obj;
     }
 
+    /// Warnings about what [`Hooks::prepare_create`] is going to rewrite. They go with a refusal too.
+    fn warnings_before_create(&self, obj: &Value) -> Vec<String> {
+        let _ = obj;
+        Vec::new()
+    }
+
     /// Changes a new object before it is validated. Status and generation are already set by the kind's rules.
     fn prepare_create(&self, obj: &mut Value, ctx: &Context<'_>) {
         let _ = (obj, ctx);

@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value};
 use trireme_machinery::schema::{Object, Presence, Schema, Shape, TypeId, zero};
-use trireme_machinery::{diff, go};
+use trireme_machinery::{diff, field, go};
 
 use crate::Registry;
 
@@ -29,6 +29,19 @@ const NAMES: [(&str, &str); 8] = [
     ("wwids", "WWIDs"),
 ];
 
+/// Those that follow none in some types only: what the type's name begins with, the field, its name.
+const NAMES_IN: [(&str, &str, &str); 9] = [
+    ("AzureDisk", "diskURI", "DataDiskURI"),
+    ("Glusterfs", "endpoints", "EndpointsName"),
+    ("ISCSI", "chapAuthDiscovery", "DiscoveryCHAPAuth"),
+    ("ISCSI", "chapAuthSession", "SessionCHAPAuth"),
+    ("Photon", "pdID", "PdID"),
+    ("RBD", "image", "RBDImage"),
+    ("RBD", "monitors", "CephMonitors"),
+    ("RBD", "pool", "RBDPool"),
+    ("RBD", "user", "RadosUser"),
+];
+
 /// A value whose fields have an order.
 enum Tree {
     Leaf(String),
@@ -43,11 +56,37 @@ pub(crate) fn shown(ty: &str, value: &Value) -> String {
     out
 }
 
+/// Makes an error whose value is a structure of the object show it that way.
+pub(crate) fn show(schema: &Schema, ty: TypeId, object: &Value, error: &mut field::Error) {
+    let Some(bad @ (Value::Object(_) | Value::Array(_))) = &error.bad_value else { return };
+    if error.shown.is_some() || !schema.get(ty).name.starts_with("io.k8s.api.") {
+        return;
+    }
+    let mut steps = error.field.split(['.', '[', ']']).filter(|step| !step.is_empty());
+    let found = steps.try_fold((ty, object), |(ty, value), step| match schema.shape(ty) {
+        Shape::Object(object) => Some((object.fields.iter().find(|field| &*field.name == step)?.ty, value.get(step)?)),
+        Shape::List { of, .. } => Some((*of, value.get(step.parse::<usize>().ok()?)?)),
+        Shape::Map { of, .. } => Some((*of, value.get(step)?)),
+        _ => None,
+    });
+    if let Some((ty, _)) = found.filter(|(_, value)| *value == bad) {
+        Tree::of(schema, ty, bad).write(None, error.shown.insert(String::new()));
+    }
+}
+
 /// How a value of a type became another, as `diff -u` shows it.
 pub(crate) fn difference(ty: &str, old: &Value, new: &Value) -> String {
+    difference_without(ty, &[], old, new)
+}
+
+/// The same of a part of the type: all but these fields.
+pub(crate) fn difference_without(ty: &str, omitted: &[&str], old: &Value, new: &Value) -> String {
     let lines = |value: &Value| {
-        let mut out = String::new();
-        tree(ty, value).write(Some(0), &mut out);
+        let (mut tree, mut out) = (tree(ty, value), String::new());
+        if let Tree::Fields(fields) = &mut tree {
+            fields.retain(|(name, _)| !omitted.iter().any(|key| key.eq_ignore_ascii_case(name)));
+        }
+        tree.write(Some(0), &mut out);
         out
     };
     diff::unified(&lines(old), &lines(new))
@@ -68,7 +107,7 @@ impl Tree {
         match (schema.shape(ty), value) {
             (Shape::Object(object), Value::Object(map)) => {
                 let is_shared = schema.get(ty).name.starts_with(SHARED);
-                Self::Fields(if is_shared { given(schema, object, map) } else { all(schema, object, map) })
+                Self::Fields(if is_shared { given(schema, object, map) } else { all(schema, ty, object, map) })
             }
             (Shape::List { of, .. }, Value::Array(items)) => {
                 Self::List(items.iter().map(|item| Self::of(schema, *of, item)).collect())
@@ -122,9 +161,13 @@ fn given(schema: &Schema, object: &Object, map: &Map<String, Value>) -> Vec<(Str
 }
 
 /// All fields that an object may have. Those of its metadata are its own.
-fn all(schema: &Schema, object: &Object, map: &Map<String, Value>) -> Vec<(String, Tree)> {
+fn all(schema: &Schema, ty: TypeId, object: &Object, map: &Map<String, Value>) -> Vec<(String, Tree)> {
     let mut fields = Vec::new();
-    for field in &object.fields {
+    let owner = schema.get(ty).name.rsplit('.').next().unwrap_or_default();
+    let is_whole_object = object.fields.iter().any(|field| &*field.name == "metadata");
+    for field in
+        object.fields.iter().filter(|field| !(is_whole_object && matches!(&*field.name, "kind" | "apiVersion")))
+    {
         let value = map.get(&*field.name);
         if let ("metadata", Shape::Object(metadata)) = (&*field.name, schema.shape(field.ty)) {
             fields.extend(value.and_then(Value::as_object).into_iter().flat_map(|map| given(schema, metadata, map)));
@@ -138,7 +181,8 @@ fn all(schema: &Schema, object: &Object, map: &Map<String, Value>) -> Vec<(Strin
             // An object that is there by value has its fields without having been given.
             None => Tree::of(schema, field.ty, &zero::zero(schema, field.ty)),
         };
-        fields.push((name(&field.name), tree));
+        let special = NAMES_IN.iter().find(|(prefix, json, _)| owner.starts_with(prefix) && *json == &*field.name);
+        fields.push((special.map_or_else(|| name(&field.name), |(.., name)| (*name).to_owned()), tree));
     }
     fields
 }

@@ -1,48 +1,129 @@
-//! IP addresses and ranges, as fields hold them.
+//! IP addresses and ranges, as fields hold them (upstream's `util/validation/ip.go`, with `StrictIPCIDRValidation`).
+//!
+//! Forms that programs read differently (`010.0.0.1`, `::ffff:10.0.0.1`, `10.0.0.1/8`) were valid once. They are refused now,
+//! but an object that has them may [keep](tolerate) them.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 
-use trireme_machinery::cidr::{network, parse};
+use serde_json::Value;
+use trireme_machinery::cidr;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-/// What is wrong with an address in a field that takes forms of old.
+use crate::check::Node;
+
+const ZEROS: &str = "must not have leading 0s";
+const MAPPED: &str = "must not be an IPv4-mapped IPv6 address";
+const RANGE_ZEROS: &str = "must not have leading 0s in IP or prefix length";
+const RANGE_MAPPED: &str = "must not have an IPv4-mapped IPv6 address";
+const HOST_BITS: &str = "must not have bits set beyond the prefix length";
+
+fn without_leading_zeros(text: &str) -> String {
+    let numbers = text.split_inclusive(['.', ':', '/']).map(|mut number| {
+        while let [b'0', next, ..] = number.as_bytes()
+            && next.is_ascii_hexdigit()
+        {
+            number = &number[1..];
+        }
+        number
+    });
+    numbers.collect()
+}
+
+/// Reads an address in any form that was ever valid.
+pub(crate) fn parse(text: &str) -> Option<IpAddr> {
+    let ip: IpAddr = text.parse().or_else(|_| without_leading_zeros(text).parse()).ok()?;
+    Some(ip.to_canonical())
+}
+
+/// Reads a range in any form that was ever valid.
+pub(crate) fn parse_range(text: &str) -> Option<(IpAddr, u8)> {
+    let (ip, bits) = cidr::parse(&without_leading_zeros(text))?;
+    Some(if is_mapped(ip) && bits >= 96 { (ip.to_canonical(), bits - 96) } else { (ip, bits) })
+}
+
+fn is_mapped(ip: IpAddr) -> bool {
+    ip != ip.to_canonical()
+}
+
+/// What is wrong with an address.
 pub(crate) fn address(path: &Path, text: &str) -> ErrorList {
-    match text.parse::<IpAddr>() {
-        Ok(_) => ErrorList::new(),
-        Err(_) => vec![field::invalid(path, text, "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)")],
-    }
+    let why = match text.parse() {
+        Ok(ip) if is_mapped(ip) => MAPPED,
+        Ok(_) => return ErrorList::new(),
+        Err(_) if parse(text).is_some() => ZEROS,
+        Err(_) => "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
+    };
+    vec![field::invalid(path, text, why)]
+}
+
+/// What is wrong with a range.
+pub(crate) fn range(path: &Path, text: &str) -> ErrorList {
+    let why = match cidr::parse(text) {
+        Some((ip, _)) if is_mapped(ip) => RANGE_MAPPED,
+        Some((ip, bits)) if cidr::network(ip, bits) != ip => HOST_BITS,
+        Some(_) => return ErrorList::new(),
+        None if parse_range(text).is_some() => RANGE_ZEROS,
+        None => "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",
+    };
+    vec![field::invalid(path, text, why)]
 }
 
 /// What is wrong with an address in a field that takes canonical forms only.
 pub(crate) fn canonical_address(path: &Path, text: &str) -> ErrorList {
-    match text.parse::<IpAddr>() {
-        Ok(ip) if ip.to_string() != text => {
-            vec![field::invalid(path, text, format!("must be in canonical form ({:?})", ip.to_string()))]
-        }
-        Ok(_) => ErrorList::new(),
-        Err(_) => vec![field::invalid(path, text, "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)")],
-    }
-}
-
-/// What is wrong with a range in a field that takes forms of old.
-pub(crate) fn range(path: &Path, text: &str) -> ErrorList {
-    match parse(text) {
-        Some(_) => ErrorList::new(),
-        None => vec![field::invalid(path, text, "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)")],
-    }
+    or_not_canonical(address(path, text), path, text, parse(text).map(|ip| ip.to_string()))
 }
 
 /// What is wrong with a range in a field that takes canonical forms only.
 pub(crate) fn canonical_range(path: &Path, text: &str) -> ErrorList {
-    let mut errors = range(path, text);
-    if let Some((ip, bits)) = parse(text) {
-        let masked = network(ip, bits);
-        if masked != ip {
-            errors.push(field::invalid(path, text, "must not have bits set beyond the prefix length"));
-        } else if format!("{ip}/{bits}") != text {
-            errors.push(field::invalid(path, text, format!("must be in canonical form (\"{ip}/{bits}\")")));
-        }
+    or_not_canonical(range(path, text), path, text, parse_range(text).map(|(ip, bits)| format!("{ip}/{bits}")))
+}
+
+fn or_not_canonical(errors: ErrorList, path: &Path, text: &str, canonical: Option<String>) -> ErrorList {
+    match canonical.filter(|canonical| errors.is_empty() && canonical != text) {
+        Some(canonical) => vec![field::invalid(path, text, format!("must be in canonical form ({canonical:?})"))],
+        None => errors,
     }
-    errors
+}
+
+/// Takes back what is said against outdated forms that the old object `had`.
+pub(crate) fn tolerate<'a>(had: impl IntoIterator<Item = &'a str>, errors: &mut ErrorList) {
+    let had: HashSet<&str> = had.into_iter().collect();
+    errors.retain(|error| {
+        let is_outdated = [ZEROS, MAPPED, RANGE_ZEROS, RANGE_MAPPED, HOST_BITS].contains(&error.detail.as_str());
+        !(is_outdated && error.bad_value.as_ref().and_then(Value::as_str).is_some_and(|text| had.contains(text)))
+    });
+}
+
+/// Warns of an address that is not in canonical form.
+pub(crate) fn address_warning(node: &Node<'_>) -> Option<String> {
+    let (at, text) = (&node.path, node.text());
+    let canonical = parse(text).map(|ip| ip.to_string()).filter(|canonical| canonical != text)?;
+    Some(if address(at, text).is_empty() {
+        format!("{at}: IPv6 address {text:?} should be in RFC 5952 canonical format ({canonical:?})")
+    } else {
+        format!("{at}: non-standard IP address {text:?} is invalid: use {canonical:?}")
+    })
+}
+
+/// Warns of a range that is not in canonical form.
+pub(crate) fn range_warnings(node: &Node<'_>) -> Vec<String> {
+    let (at, text, mut warnings) = (&node.path, node.text(), Vec::new());
+    let Some((ip, bits)) = parse_range(text) else { return warnings };
+    let network = cidr::network(ip, bits);
+    let canonical = format!("{network}/{bits}");
+    if network != ip {
+        let single = format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 });
+        warnings.push(format!(
+            "{at}: CIDR value {text:?} is ambiguous in this context (should be {canonical:?} or {single:?}?)"
+        ));
+    }
+    if cidr::parse(text).is_none_or(|(ip, _)| is_mapped(ip)) {
+        warnings.push(format!("{at}: non-standard CIDR value {text:?} is invalid: use {canonical:?}"));
+    }
+    if warnings.is_empty() && canonical != text {
+        warnings.push(format!("{at}: IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({canonical:?})"));
+    }
+    warnings
 }

@@ -13,6 +13,7 @@ use trireme_machinery::schema::{Schema, Shape, TypeId, default, zero};
 
 use crate::custom::Custom;
 use crate::hooks::{Context, Hooks};
+use crate::internal;
 use crate::metadata;
 use crate::rules::Rules;
 use crate::strategy::{self, Strategy};
@@ -183,13 +184,21 @@ impl Kind {
     pub fn validate_create(&self, obj: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = metadata::validate(self, obj);
         errors.extend(self.hooks.validate(obj, ctx));
-        metadata::once(errors)
+        self.told(obj, errors)
     }
 
     /// What is wrong with an update.
     pub fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = metadata::validate_update(self, new, old);
         errors.extend(self.hooks.validate_update(new, old, ctx));
+        self.told(new, errors)
+    }
+
+    /// The mistakes of an object as upstream tells them.
+    fn told(&self, obj: &Value, mut errors: ErrorList) -> ErrorList {
+        if self.custom.is_none() {
+            errors.iter_mut().for_each(|error| internal::show(&self.schema, self.ty, obj, error));
+        }
         metadata::once(errors)
     }
 
@@ -218,7 +227,7 @@ impl Kind {
         let Some(strategy) = self.strategies.get(subresource) else { return self.validate_update(new, old, ctx) };
         let mut errors = metadata::validate_update(self, new, old);
         errors.extend(strategy.validate(new, old, ctx));
-        metadata::once(errors)
+        self.told(new, errors)
     }
 
     /// The fields that nobody comes to own by writing there (upstream's `GetResetFields`).

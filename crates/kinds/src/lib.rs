@@ -16,6 +16,7 @@ mod cells;
 mod check;
 mod conditions;
 pub mod connect;
+mod declarative;
 mod declared;
 mod decode;
 mod defaults;

@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::tree;
 
-use crate::declared::CheckUpdate;
+use crate::declared::{CheckUpdate, Warn};
 use crate::hooks::Context;
 
 /// The names that lead from an object to one of its fields.
@@ -24,12 +24,19 @@ pub struct Strategy {
     unowned: Vec<FieldPath>,
     prepare: Prepare,
     validate: Arc<Validate>,
+    warn: Warn,
 }
 
 impl Strategy {
     /// One whose check needs more than the two objects: the time, or a schema.
     pub(crate) fn new(validate: impl Fn(&Value, &Value, &Context<'_>) -> ErrorList + Send + Sync + 'static) -> Self {
-        Self { reset: Vec::new(), unowned: Vec::new(), prepare: |_, _, _| {}, validate: Arc::new(validate) }
+        Self {
+            reset: Vec::new(),
+            unowned: Vec::new(),
+            prepare: |_, _, _| {},
+            validate: Arc::new(validate),
+            warn: |_| Vec::new(),
+        }
     }
 
     /// One that checks the new object against the old.
@@ -62,6 +69,17 @@ impl Strategy {
     pub(crate) fn prepared_by(mut self, prepare: Prepare) -> Self {
         self.prepare = prepare;
         self
+    }
+
+    /// What the writer is warned of.
+    pub(crate) fn warns(mut self, warn: Warn) -> Self {
+        self.warn = warn;
+        self
+    }
+
+    /// The warnings about an object that was written.
+    pub fn warnings(&self, new: &Value) -> Vec<String> {
+        (self.warn)(new)
     }
 
     /// The fields that a writer does not come to own.

@@ -5,7 +5,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::labels::Selector;
 use trireme_machinery::names;
 
-use crate::check::{NOT_NEGATIVE, Node, selector_in_order};
+use crate::check::{NOT_NEGATIVE, Node};
 use crate::core::pod_spec;
 
 /// The selector of a workload must be there and select something; `what` is said of an empty one.
@@ -34,8 +34,7 @@ pub(crate) fn template_labels(spec: &Node<'_>, empty: bool, wrong: Option<&str>,
         Ok(selector) => selector,
         Err(_) => {
             if let Some(wrong) = wrong {
-                let shown = selector_in_order(given.value);
-                errors.push(field::invalid(&given.path, given.value, wrong).showing(shown));
+                errors.push(field::invalid(&given.path, given.value, wrong));
             }
             return;
         }

@@ -2,7 +2,10 @@
 
 use std::path::PathBuf;
 
-use trireme_machinery::status::Status;
+use trireme_machinery::status::{Reason, Status};
+
+/// What etcd, and so Kubernetes, says of an object that is too large to be stored.
+pub(crate) const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]
@@ -10,6 +13,9 @@ pub(crate) enum Error {
     /// The store did not answer in time; a write may or may not have happened.
     #[error("the store did not answer in time: {0}")]
     StoreTimeout(String),
+    /// The store takes no value of this size.
+    #[error("{TOO_LARGE}")]
+    TooLarge,
     /// The store refused.
     #[error("the store refused: {:?}: {}", .0.code(), .0.message())]
     Refused(#[source] Box<tonic::Status>),
@@ -145,6 +151,7 @@ impl Error {
                 overdue()
             }
             Self::Compacted => Status::expired("The resourceVersion for the provided list is too old."),
+            Self::TooLarge => Status::failure(500, Reason::Unknown, TOO_LARGE),
             other => Status::internal(other),
         }
     }

@@ -65,7 +65,8 @@ async fn neither_heartbeats_nor_most_reads_are_traced() {
     let made = cluster.post(leases, &json!({"metadata": {"name": "l"}})).await;
     assert_eq!(made.status, 201, "{}", made.text);
     assert!(!made.headers.contains_key("traceparent"));
-    assert_eq!(cause(&cluster, "/registry/leases/kube-system/l").await, Cause::default());
+    let untraced = cause(&cluster, "/registry/leases/kube-system/l").await;
+    assert_eq!(Cause { cause_unix_nanos: 0, ..untraced }, Cause::default());
 
     let read = async |headers: &[(&str, &str)]| {
         let answer = cluster.send("GET", "/api/v1/namespaces", headers, "").await;

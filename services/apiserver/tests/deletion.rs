@@ -10,6 +10,8 @@ async fn a_finalizer_keeps_an_object_until_it_is_taken_away() {
     let maps = cluster.namespace("a").await;
     let x = format!("{maps}/x");
     cluster.post(&maps, &json!({"metadata": {"name": "x", "finalizers": ["example.com/f"]}})).await;
+    let by_hand = cluster.merge(&x, &json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z"}})).await;
+    assert!(by_hand.message().ends_with("field is immutable"), "{}", by_hand.text);
     let marked = cluster.delete(&x).await;
     assert_eq!(marked.status, 200);
     assert!(marked.json()["metadata"]["deletionTimestamp"].is_string(), "{}", marked.text);
@@ -29,6 +31,9 @@ async fn preconditions_and_propagation_hold() {
     let wrong = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}});
     let refused = cluster.send("DELETE", &x, &[], &wrong.to_string()).await;
     assert_eq!((refused.status, refused.reason().as_str()), (409, "Conflict"));
+    for query in ["uid=other", "resourceVersion=1"] {
+        assert_eq!(cluster.delete(&format!("{x}?{query}")).await.status, 409, "{query}");
+    }
     let orphaned = cluster.delete(&format!("{x}?propagationPolicy=Orphan")).await;
     assert_eq!(orphaned.json()["metadata"]["finalizers"], json!(["orphan"]));
     assert_eq!(cluster.delete(&format!("{x}?propagationPolicy=Frob")).await.status, 422);

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures::future::try_join_all;
 use serde_json::json;
 
 use crate::harness::{Cluster, PATIENCE};
@@ -29,4 +30,26 @@ async fn without_the_store_writes_time_out_and_old_reads_work() {
         assert!(begun.elapsed() < PATIENCE, "no write after the store came back");
     }
     assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 200);
+}
+
+/// They all count up from one version, and so write the same bytes.
+#[tokio::test]
+async fn of_equal_updates_that_wait_for_the_store_one_wins() {
+    let mut cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    let mut counter = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"n": "0"}})).await.json();
+    counter["data"]["n"] = json!("1");
+    cluster.kill_store();
+
+    let mut connection = cluster.http2().await;
+    let updates = [(); 4].map(|()| {
+        let put = http::Request::put(format!("https://localhost{maps}/x"))
+            .header("authorization", format!("Bearer {}", cluster.token));
+        connection.send_request(put.body(counter.to_string().into()).unwrap())
+    });
+    assert_eq!(cluster.get(&format!("{maps}/x?timeout=1s")).await.status, 504);
+    cluster.start_store();
+    let mut statuses: Vec<_> = try_join_all(updates).await.unwrap().iter().map(http::Response::status).collect();
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 409, 409, 409]);
 }

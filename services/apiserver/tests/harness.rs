@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
     pub(crate) resources: u16,
     store_port: u16,
     peer_port: u16,
-    token: String,
+    pub(crate) token: String,
     store: Option<Child>,
     api: Option<Child>,
 }

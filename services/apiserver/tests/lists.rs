@@ -21,6 +21,9 @@ async fn pages_show_one_state() {
     let first = cluster.get(&format!("{maps}?limit=2")).await.json();
     assert_eq!(names(&first), ["a", "b"]);
     assert_eq!(first["metadata"]["remainingItemCount"], 3);
+    let at_a_version = format!("{maps}?resourceVersion=1&continue={}", first["metadata"]["continue"].as_str().unwrap());
+    let why = "specifying resource version is not allowed when using continue";
+    assert_eq!(cluster.get(&at_a_version).await.message(), why);
     // What happens between the pages is not seen.
     cluster.post(&maps, &json!({"metadata": {"name": "bb"}})).await;
     cluster.delete(&format!("{maps}/d")).await;

@@ -62,7 +62,7 @@ async fn a_deep_object_is_changed_read_and_there_after_a_restart() {
     assert!(read.text.contains(&maps("\"innermost\"", DEEP)), "{:.400}", read.text);
     is(200, &cluster.send("PUT", &format!("{NESTS}/x"), &[], &read.text).await);
     for (accept, shown) in [
-        ("application/yaml", "a: innermost"),
+        ("application/yaml", r#"{"a": "innermost"}"#),
         ("application/json;as=Table;g=meta.k8s.io;v=v1", "innermost"),
         ("application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", "f:a"),
     ] {
@@ -112,4 +112,41 @@ async fn a_deep_schema_with_a_deep_rule_judges_and_is_published() {
     ] {
         assert!(cluster.send("GET", path, &[("accept", accept)], "").await.text.contains("too small"), "{path}");
     }
+}
+
+#[tokio::test]
+async fn what_is_deep_and_wide_is_not_blown_up_by_indentation() {
+    let cluster = Cluster::start().await;
+    define(&cluster, FREE).await;
+    let wide = json!({"lines": "a\n".repeat(5000), "list": vec![1; 5000]}).to_string();
+    let made = cluster.send("POST", NESTS, &[], nest("x", &maps(&wide, 200))).await;
+    for form in ["application/json", "application/yaml"] {
+        let read = cluster.send("GET", &format!("{NESTS}/x?pretty=true"), &[("accept", form)], "").await;
+        assert!(read.text.len() < 2 * made.text.len(), "{form}: {}", read.text.len());
+        let unchanged = cluster.send("PUT", &format!("{NESTS}/x"), &[("content-type", form)], &read.text).await;
+        assert!(unchanged.text == made.text, "{form}: {:.400}", unchanged.text);
+    }
+}
+
+#[tokio::test]
+async fn long_keys_and_keys_that_stand_twice_take_little_memory() {
+    let cluster = Cluster::start().await;
+    define(&cluster, FREE).await;
+    is(201, &cluster.send("POST", NESTS, &[], nest("x", "{}")).await);
+    let idle = cluster.peak();
+    let fields: Vec<String> = (0..5000).map(|n| format!(r#""{n}":1,"{n}":1"#)).collect();
+    let wide = format!(r#"{{"{}":{{{}}}}}"#, "k".repeat(100_000), fields.join(","));
+    is(413, &cluster.send("POST", NESTS, &[], nest("y", &wide)).await);
+    is(413, &patch(&cluster, "x", MERGE, &nest("x", &wide)).await);
+    is(413, &patch(&cluster, "x", APPLY, &nest("x", &json!({"k".repeat(100_000): vec![1; 5000]}).to_string())).await);
+
+    // The object is small, and only its text is not.
+    let hidden = format!(r#"{{"a":{wide},"a":1}}"#);
+    is(201, &cluster.send("POST", NESTS, &[], nest("y", &hidden)).await);
+    let copies: Vec<String> =
+        (0..10).map(|n| format!(r#"{{"op":"copy","from":"/spec","path":"/spec/{n}"}}"#)).collect();
+    let refused = r#"{"op":"add","path":"/metadata/labels","value":1}"#;
+    let doubling = format!(r#"[{{"op":"add","path":"/spec/a","value":{hidden}}},{},{refused}]"#, copies.join(","));
+    is(422, &patch(&cluster, "x", "application/json-patch+json", &doubling).await);
+    assert!(cluster.peak() < idle + 200, "{idle} MiB became {} MiB", cluster.peak());
 }

@@ -210,3 +210,16 @@ async fn the_data_of_a_revision_is_what_was_written() {
     let patched = cluster.merge(&format!("{all}/go"), &label).await;
     assert_eq!(patched.status, 200, "{}", patched.text);
 }
+
+#[tokio::test]
+async fn what_is_too_large_with_its_managers_is_kept_without_them() {
+    let cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    let data: serde_json::Value = (0..4000).map(|n| (format!("{n:0>220}"), "")).collect();
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": data});
+    let form = [("content-type", "application/apply-patch+yaml")];
+    let applied = cluster.send("PATCH", &format!("{maps}/x?fieldManager=m"), &form, map.to_string()).await;
+    assert_eq!((applied.status, applied.message().as_str()), (500, "etcdserver: request is too large"));
+    let made = cluster.post(&maps, &map).await;
+    assert_eq!((made.status, made.json()["metadata"].get("managedFields")), (201, None));
+}

@@ -68,6 +68,8 @@ async fn a_custom_resource_is_scaled_by_its_own_paths_and_rules() {
     );
 
     applied(&cluster, V1, "maker", &widget("v1", json!({"a": 1}))).await;
+    let strategic = [("content-type", "application/strategic-merge-patch+json")];
+    assert_eq!(cluster.send("PATCH", &path, &strategic, "{}").await.status, 415);
     let dry = format!("{path}?dryRun=All");
     for invalid in [-1, 101] {
         let refused = cluster.put(&dry, &scale(invalid)).await;

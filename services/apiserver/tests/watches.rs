@@ -97,3 +97,15 @@ async fn no_time_and_endless_time_are_long_times() {
     assert_eq!(default.change().await, change("ADDED", "x"));
     assert_eq!(endless.change().await, change("ADDED", "x"));
 }
+
+#[tokio::test]
+async fn a_table_shows_the_end_of_the_initial_events() {
+    let cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    let query = "watch=1&timeoutSeconds=1&allowWatchBookmarks=1&sendInitialEvents=1&resourceVersionMatch=NotOlderThan";
+    let table = [("accept", "application/json;as=Table;g=meta.k8s.io;v=v1")];
+    let bookmark = cluster.send("GET", &format!("{maps}?{query}"), &table, "").await.json();
+    let row = &bookmark["object"]["rows"][0];
+    assert_eq!(row["cells"], json!(["", 0, "<unknown>"]));
+    assert_eq!(row["object"]["metadata"]["annotations"], json!({"k8s.io/initial-events-end": "true"}));
+}

@@ -108,6 +108,9 @@ impl Checker<'_> {
             },
             Kind::Select { operand, field, how } => {
                 self.expr(operand);
+                if let Some(escaped) = self.escaped(&operand.ty, field) {
+                    *field = escaped.into();
+                }
                 let selected = self.selected(at, &operand.ty, field, *how);
                 if *how == Access::Has { Type::Bool } else { selected }
             }
@@ -179,6 +182,14 @@ impl Checker<'_> {
         };
         let result = if optional || how == Access::Optional { Type::optional(result) } else { result };
         self.types.resolve(&result, false)
+    }
+
+    /// What an object calls a field whose name is a reserved word: since Kubernetes 1.31 `self.namespace` means `self.__namespace__`.
+    fn escaped(&mut self, operand: &Type, field: &str) -> Option<String> {
+        let escaped = crate::is_keyword(field).then(|| crate::escape(field))??;
+        let operand = self.types.resolve(operand, false);
+        let (Type::Object(object), _) = unwrapped(&operand) else { return None };
+        (!object.fields.contains_key(field) && object.fields.contains_key(escaped.as_str())).then_some(escaped)
     }
 
     fn field(&mut self, at: u32, object: &Arc<ObjectType>, field: &str) -> Type {

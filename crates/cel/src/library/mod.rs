@@ -18,6 +18,7 @@ mod times;
 
 pub use kubernetes::authorizer;
 pub(crate) use kubernetes::regex::{Patterns, Written};
+pub use kubernetes::urls::is_request_uri;
 
 use jiff::Timestamp;
 use regex::Regex;

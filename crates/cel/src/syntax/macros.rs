@@ -23,7 +23,7 @@ pub(super) fn expand(
 ) -> Result<Expr, Complaint> {
     let Some(target) = target else {
         return match (name, args.len()) {
-            ("has", 1) => has(args.remove(0)),
+            ("has", 1) => has(at, args.remove(0)),
             _ => Ok(Expr::call(at, name, args)),
         };
     };
@@ -43,10 +43,10 @@ pub(super) fn expand(
 }
 
 /// `has(a.b)`: whether the field is there.
-fn has(arg: Expr) -> Result<Expr, Complaint> {
+fn has(at: u32, arg: Expr) -> Result<Expr, Complaint> {
     match arg.kind {
         Kind::Select { operand, field, how: Access::Value } => {
-            Ok(Expr::new(arg.at, Kind::Select { operand, field, how: Access::Has }))
+            Ok(Expr::new(at, Kind::Select { operand, field, how: Access::Has }))
         }
         _ => Err((arg.at, "invalid argument to has() macro".to_owned())),
     }

@@ -35,6 +35,12 @@ impl Names {
         Self { env: Env::kubernetes().variable("request", access()), variables: BTreeMap::new() }
     }
 
+    /// Those of a `messageExpression`, which may not ask the authorizer.
+    pub(super) fn of_message(mut self) -> Self {
+        self.env = self.env.without("authorizer").without("authorizer.requestResource");
+        self
+    }
+
     /// And `authorizer`, `authorizer.requestResource`.
     #[must_use]
     pub fn with_authorizer(mut self) -> Self {

@@ -76,7 +76,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
             if !text.is_empty() && text.trim().is_empty() {
                 validation.invalid(key, "must be non-empty if specified", errors);
             } else if !text.is_empty() && key == "messageExpression" {
-                expression(&validation, key, &names, &[Type::String], "", errors);
+                expression(&validation, key, &names.clone().of_message(), &[Type::String], "", errors);
             }
         }
         if validation.str("message").trim().contains(['\n', '\r']) {

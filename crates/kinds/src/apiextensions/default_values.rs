@@ -1,26 +1,42 @@
 //! Defaults in a schema have to be what the schema wants.
 
 use serde_json::Value;
+use trireme_cel::{Meter, limit};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
+use super::cel::Rules;
 use super::props::Props;
-use super::values;
+use super::{embedded, values};
 
 /// What is wrong with the defaults of a structural schema.
 pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
+    node(props, at, false, &mut Meter::new(limit::REQUEST), errors);
+}
+
+/// Metadata has its fields whether a schema names them or not. Each check of a default counts on those before it, as in upstream's
+/// `ValidateDefaults`.
+fn node(props: &Props, at: &Path, in_metadata: bool, meter: &mut Meter, errors: &mut ErrorList) {
     if let Some(default) = &props.default {
         let at = at.child("default");
-        if !is_known(props, default) {
+        if !in_metadata && !is_known(props, default) {
             errors.push(field::invalid(&at, default, "must not have unknown fields"));
         }
-        values::validate(props, default, None, &at, errors);
+        let before = errors.len();
+        embedded::validate(props, default, &at, errors);
+        if errors.len() == before {
+            values::validate(props, default, None, &at, errors);
+        }
+        if errors.len() == before && meter.spent() < limit::REQUEST {
+            errors.extend(Rules::check_default(props, default, &at, meter));
+        }
     }
     if let Some(item) = props.item() {
-        validate(item, &at.child("items"), errors);
+        node(item, &at.child("items"), in_metadata, meter, errors);
     }
     for (name, property) in &props.properties {
-        validate(property, &at.child("properties").key(name), errors);
+        let in_metadata = in_metadata || (props.embedded && name == "metadata");
+        node(property, &at.child("properties").key(name), in_metadata, meter, errors);
     }
 }
 
@@ -31,9 +47,11 @@ fn is_known(props: &Props, value: &Value) -> bool {
             let property = props.properties.get(key).or_else(|| props.additional());
             let is_free = props.preserves() || props.additional_properties.is_some();
             let is_own = props.embedded && matches!(key.as_str(), "apiVersion" | "kind" | "metadata");
-            property.map_or(is_free || is_own, |property| is_known(property, value))
+            is_own || property.map_or(is_free, |property| is_known(property, value))
         }),
-        Value::Array(items) => items.iter().all(|value| props.item().is_none_or(|item| is_known(item, value))),
+        Value::Array(items) => {
+            props.preserves() || items.iter().all(|value| props.item().is_none_or(|item| is_known(item, value)))
+        }
         _ => true,
     }
 }

@@ -75,7 +75,7 @@ fn check(format: &str) -> Option<fn(&str) -> bool> {
         "date" => is_date,
         "datetime" => is_date_time,
         "duration" => |text| duration(text).is_some(),
-        "email" => |text| text.split_once('@').is_some_and(|(name, host)| !name.is_empty() && !host.is_empty()),
+        "email" => is_email,
         "hexcolor" => |text| is_match!(text, "^#?([[:xdigit:]]{3}){1,2}$"),
         "hostname" => is_hostname,
         "ipv4" => |text| text.contains('.') && address_bits(text).is_some(),
@@ -89,7 +89,7 @@ fn check(format: &str) -> Option<fn(&str) -> bool> {
         "password" => |_| true,
         "rgbcolor" => is_rgb_color,
         "ssn" => |text| is_match!(text, "^[0-9]{3}[- ][0-9]{2}[- ][0-9]{4}$"),
-        "uri" => is_uri,
+        "uri" => trireme_cel::is_request_uri,
         "uuid" => is_uuid,
         "uuid3" => |text| is_uuid(text) && is_match!(&text.replace('-', ""), "^.{12}3"),
         "uuid4" => |text| is_uuid(text) && is_match!(&text.replace('-', ""), "^.{12}4...[89abAB]"),
@@ -107,9 +107,18 @@ fn is_date_time(text: &str) -> bool {
     is_date(date) && is_match!(time, "^([01][0-9]|2[0-3])(:[0-5][0-9]){2}(.[0-9]+)?([Zz]|[+-][0-9]{2}:[0-9]{2})$")
 }
 
-/// An absolute path, or something with a scheme and no space in its host.
-fn is_uri(text: &str) -> bool {
-    is_match!(text, "^(/|[A-Za-z][A-Za-z0-9+.-]*:)[^[:cntrl:]]*$") && !is_match!(text, "^[^/]+://[^/?]* ")
+/// One address of RFC 5322, as Go's `mail.ParseAddress` reads it: bare, behind a name, or alone in a group.
+fn is_email(text: &str) -> bool {
+    const LETTER: &str = r#"[^[:cntrl:] ()<>\[\]:;@\\,."]"#;
+    const QUOTED: &str = r#"([^[:cntrl:]"\\]|\t|\\[^[:cntrl:]])"#;
+    const SPACE: &str = r"[ \t]*";
+    is_match!(text, &{
+        let atoms = format!(r"{LETTER}+(\.{LETTER}+)*");
+        let address = format!(r#"{SPACE}({atoms}|"{QUOTED}+")@{SPACE}({atoms}|\[(IPv6:)?[[:xdigit:].:]+\])"#);
+        let name = format!(r#"({LETTER}|[. \t]|"{QUOTED}*")+"#);
+        let mailbox = format!(r"({address}|({name})?<{address}>){SPACE}(\(.*\){SPACE})?");
+        format!("^({mailbox}|{name}:{mailbox};{SPACE})$")
+    })
 }
 
 fn is_uuid(text: &str) -> bool {
@@ -141,12 +150,13 @@ fn is_cidr(text: &str) -> bool {
     bits.is_some_and(|(address, prefix)| prefix <= address)
 }
 
-/// 6, 8 or 20 bytes, in groups of one or two.
+/// 6, 8 or 20 bytes, in groups of one or two, or in a row.
 fn is_mac(text: &str) -> bool {
-    [(':', 2), ('-', 2), ('.', 4)].into_iter().any(|(separator, digits)| {
-        let is_group = |group: &str| group.len() == digits && group.bytes().all(|byte| byte.is_ascii_hexdigit());
-        text.split(separator).all(is_group) && matches!(text.split(separator).count() * digits / 2, 6 | 8 | 20)
-    })
+    is_match!(text, "^([[:xdigit:]]{12}|[[:xdigit:]]{16}|[[:xdigit:]]{40})$")
+        || [(':', 2), ('-', 2), ('.', 4)].into_iter().any(|(separator, digits)| {
+            let is_group = |group: &str| group.len() == digits && group.bytes().all(|byte| byte.is_ascii_hexdigit());
+            text.split(separator).all(is_group) && matches!(text.split(separator).count() * digits / 2, 6 | 8 | 20)
+        })
 }
 
 fn is_rgb_color(text: &str) -> bool {
@@ -194,6 +204,9 @@ mod tests {
             ("date-time", "2014-12-15T19:30:20.000Z", "2014-12-15 19:30Z"),
             ("duration", "3 days", "3 years"),
             ("email", "somebody@somewhere.com", "somebody"),
+            ("email", "A. B <a@b>", "a b@c"),
+            ("email", "\"a b\"@c", "a..b@c"),
+            ("email", "a@b (c)", "a@b,c@d"),
             ("hexcolor", "#FFFFFF", "#FFFF"),
             ("hostname", "some-where.com", "somewhere.com!"),
             ("hostname", "localhost", "-a"),
@@ -204,10 +217,13 @@ mod tests {
             ("k8s-long-name", "a.b", "a..b"),
             ("k8s-short-name", "a-b", "a.b"),
             ("mac", "0102.0304.0506", "01:02-03:04:05:06"),
+            ("mac", "010203040506", "0102030405"),
             ("rgbcolor", "rgb(255, 0,255)", "rgb(300,0,0)"),
             ("ssn", "111-11-1111", "111111111"),
             ("uri", "/healthz", "somewhere.com"),
             ("uri", "http://somewhere.com", "http://some where.com"),
+            ("uri", "/a?%zz", "/%zz"),
+            ("uri", "http://[::1]:1", "http://a:b"),
             ("uuid3", "bcd02e22-68f0-3046-a512-327cca9def8f", "025b0d74-00a2-4048-bf57-227c5111bb34"),
             ("uuid4", "025b0d74-00a2-4048-bf57-227c5111bb34", "025b0d74-00a2-4048-0f57-227c5111bb34"),
             ("uuid5", "886313e1-3b8a-5372-9b90-0c9aee199e5d", "not-a-uuid"),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::Value;
+use trireme_machinery::path::Path;
 
 use super::pattern::Pattern;
 
@@ -172,11 +173,11 @@ impl Props {
         found
     }
 
-    /// The part that a path like `.spec.replicas` leads to, and the path without its dots at the start. `keys`: a step may also be
+    /// The part that a path like `.spec.replicas` leads to, and the path as errors name it. `keys`: a step may also be
     /// written as `['a.b']`.
-    pub(crate) fn find<'a>(&'a self, path: &'a str, keys: bool) -> Result<&'a Props, String> {
+    pub(crate) fn find<'a>(&'a self, path: &'a str, keys: bool) -> Result<(&'a Props, Path), String> {
         let missing = || "does not refer to a valid field".to_owned();
-        let mut at = self;
+        let (mut at, mut place) = (self, Path::nil());
         let mut rest = path;
         while !rest.is_empty() {
             let step;
@@ -200,9 +201,10 @@ impl Props {
                 let token = rest.split(['.', '[', ']']).next().unwrap_or_default();
                 return Err(format!("expected [ or . but got: {token}"));
             }
+            place = if at.properties.is_empty() { place.key(step) } else { place.child(step) };
             at =
                 if at.properties.is_empty() { at.additional() } else { at.properties.get(step) }.ok_or_else(missing)?;
         }
-        Ok(at)
+        Ok((at, place))
     }
 }

@@ -4,7 +4,7 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-use super::props::{Items, Props};
+use super::props::{Additional, Items, Props};
 
 /// Where a schema stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,7 +164,11 @@ fn nested(props: &Props, skip_any: bool, at: &Path, errors: &mut ErrorList) {
     }
     for (key, said, why) in [
         ("type", !props.ty.is_empty(), "empty"),
-        ("additionalProperties", props.additional_properties.is_some(), "undefined"),
+        (
+            "additionalProperties",
+            !matches!(props.additional_properties, None | Some(Additional::Allowed(false))),
+            "undefined",
+        ),
         ("default", props.default.is_some(), "undefined"),
         ("title", !props.title.is_empty(), "empty"),
         ("description", !props.description.is_empty(), "empty"),

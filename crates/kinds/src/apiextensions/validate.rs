@@ -316,7 +316,7 @@ fn selectable(part: &Part<'_>, errors: &mut ErrorList) {
         }
         let path = selected.str("jsonPath");
         let found = match props.find(path, false) {
-            Ok(found) => found,
+            Ok((found, _)) => found,
             Err(why) => {
                 selected.invalid("jsonPath", format!("is an invalid path: {why}"), errors);
                 continue;

@@ -5,8 +5,8 @@ use trireme_machinery::field::{self, Error, ErrorList};
 use trireme_machinery::go;
 use trireme_machinery::path::Path;
 
-use super::formats;
-use super::props::Props;
+use super::props::{Additional, Props};
+use super::{formats, ratcheting};
 
 /// Says what of a value does not fit. What an update leaves as it was (`old`) is not judged again.
 pub(crate) fn validate(props: &Props, value: &Value, old: Option<&Value>, at: &Path, errors: &mut ErrorList) {
@@ -41,7 +41,7 @@ impl Validator<'_> {
     }
 
     fn check(&self, props: &Props, value: &Value, old: Option<&Value>, name: &str, errors: &mut ErrorList) {
-        if old == Some(value) {
+        if ratcheting::is_unchanged(props, value, old) {
             return;
         }
         self.check_type(props, value, name, errors);
@@ -70,7 +70,18 @@ impl Validator<'_> {
             || (value.is_null() && props.nullable)
             || (wanted == "number" && found == "integer")
             || (wanted.starts_with("integer") && value.as_f64().is_some_and(|number| number.fract() == 0.0));
-        if !fits {
+        if fits {
+            return;
+        }
+        // Where a schema names a format, upstream compares formats instead.
+        let format = match found {
+            "integer" | "number" => Some(go::type_name(value)),
+            "boolean" | "object" => Some(""),
+            _ => None,
+        };
+        if let Some(format) = format.filter(|_| formats::is_known(&props.ty, &props.format)) {
+            errors.push(self.wrong_type(name, &props.format, format));
+        } else {
             errors.push(self.wrong_type(name, wanted, found));
         }
     }
@@ -98,7 +109,8 @@ impl Validator<'_> {
             errors.push(self.composite(format!("Checked value must be of type {ty} {format} in {name}")));
         }
         let mut refuse = |why: &str, limit: f64| {
-            errors.push(self.invalid(name, value, &format!("should be {why} {}", go::float(limit))));
+            let limit = if value.is_i64() && limit.fract() == 0.0 { limit.to_string() } else { go::float(limit) };
+            errors.push(self.invalid(name, value, &format!("should be {why} {limit}")));
         };
         match props.maximum {
             Some(most) if props.exclusive_maximum && number >= most => refuse("less than", most),
@@ -117,11 +129,7 @@ impl Validator<'_> {
 
     fn check_items(&self, props: &Props, items: &[Value], old: Option<&Value>, name: &str, errors: &mut ErrorList) {
         if let Some(item) = props.item() {
-            let keys = &props.list_map_keys;
-            let before = old.and_then(Value::as_array).filter(|_| !keys.is_empty());
-            for (index, value) in items.iter().enumerate() {
-                let same = |old: &&Value| keys.iter().all(|key| old.get(key) == value.get(key));
-                let old = before.and_then(|before| before.iter().find(same));
+            for (index, (value, old)) in ratcheting::correlate(props, items, old).enumerate() {
                 self.check(item, value, old, &format!("{name}[{index}]"), errors);
             }
         }
@@ -146,15 +154,19 @@ impl Validator<'_> {
         let count = i64::try_from(fields.len()).unwrap_or(i64::MAX);
         if let Some(least) = props.min_properties.filter(|least| count < *least) {
             errors.push(self.invalid(name, &Value::from(count), &format!("should have at least {least} properties")));
-            return;
         }
         if let Some(most) = props.max_properties.filter(|most| count > *most) {
             errors.push(field::too_many(&self.place(name), fields.len(), usize::try_from(most).unwrap_or(0)));
-            return;
         }
         for (key, value) in fields {
             if let Some(property) = props.properties.get(key).or_else(|| props.additional()) {
                 self.check(property, value, old.and_then(|old| old.get(key)), &path(key), errors);
+            } else if props.additional_properties == Some(Additional::Allowed(false)) {
+                errors.push(field::invalid(
+                    &self.place(name),
+                    key,
+                    format!("{name}.{key} in body is a forbidden property"),
+                ));
             }
         }
         for key in props.required.iter().filter(|key| !fields.contains_key(*key)) {

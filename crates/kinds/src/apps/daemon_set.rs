@@ -1,7 +1,7 @@
 //! DaemonSet (v1 of apps).
 
 use crate::cells;
-use crate::check::{Node, immutable, in_order};
+use crate::check::{Node, immutable};
 use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
@@ -10,7 +10,7 @@ use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wi
 use crate::workload;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
-use trireme_machinery::go;
+
 use trireme_machinery::meta;
 
 /// What it is.
@@ -133,17 +133,7 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
                 _ => {}
             }
         }
-        ty => {
-            let rolling = strategy.given("rollingUpdate").map_or_else(
-                || "null".to_owned(),
-                |r| {
-                    let json = |key: &str| go::json(r.get(key).value);
-                    in_order([("MaxUnavailable", json("maxUnavailable")), ("MaxSurge", json("maxSurge"))])
-                },
-            );
-            let shown = in_order([("Type", go::json(&ty.into())), ("RollingUpdate", rolling)]);
-            errors.push(field::not_supported(&strategy.path, ty, ["RollingUpdate", "OnDelete"]).showing(shown));
-        }
+        _ => errors.push(field::not_supported(&strategy.path, strategy.value, ["RollingUpdate", "OnDelete"])),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, absent, empty, ensure, object, text};
+use crate::defaults::{Object, absent, empty, ensure, items, object, text};
 
 /// Type and defaults.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
@@ -15,6 +15,14 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
 fn with_spec(obj: &mut Object, set: impl FnOnce(&mut Object)) {
     if let Some(spec) = ensure(obj, "spec") {
         set(spec);
+    }
+}
+
+/// Upstream can't tell a missing bound from 0, which shows where another type of strategy leaves them without defaults.
+fn unused_bounds(strategy: &mut Object) {
+    if let Some(rolling) = object(strategy, "rollingUpdate") {
+        absent(rolling, "maxUnavailable", 0);
+        absent(rolling, "maxSurge", 0);
     }
 }
 
@@ -31,6 +39,7 @@ fn deployment(deployment: &mut Object) {
                 absent(rolling, "maxUnavailable", "25%");
                 absent(rolling, "maxSurge", "25%");
             }
+            unused_bounds(strategy);
         }
     });
 }
@@ -46,6 +55,7 @@ fn daemon_set(set: &mut Object) {
                 absent(rolling, "maxUnavailable", 1);
                 absent(rolling, "maxSurge", 0);
             }
+            unused_bounds(strategy);
         }
     });
 }
@@ -53,6 +63,11 @@ fn daemon_set(set: &mut Object) {
 fn stateful_set(set: &mut Object) {
     with_spec(set, |spec| {
         empty(spec, "podManagementPolicy", "OrderedReady");
+        // Upstream's conversion writes these, whatever the client said.
+        for claim in items(spec, "volumeClaimTemplates") {
+            claim.insert("apiVersion".to_owned(), "v1".into());
+            claim.insert("kind".to_owned(), "PersistentVolumeClaim".into());
+        }
         absent(spec, "replicas", 1);
         absent(spec, "revisionHistoryLimit", 10);
         if let Some(strategy) = ensure(spec, "updateStrategy") {

@@ -1,17 +1,19 @@
 //! StatefulSet (v1 of apps).
 
+use std::collections::BTreeSet;
+
 use crate::cells;
-use crate::check::{NOT_NEGATIVE, Node, immutable, in_order};
+use crate::check::{NOT_NEGATIVE, Node, immutable};
 use crate::core::storage_warnings;
 use crate::core::{pod_spec, pod_warnings};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::rules::NameRule;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, images, words};
 use crate::workload;
 use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
-use trireme_machinery::go;
 use trireme_machinery::names;
 
 /// What it is.
@@ -19,6 +21,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "StatefulSet", "statefulsets")
         .short(&["sts"])
         .category("all")
+        .names(NameRule::Label)
         .generation()
         .scale()
         .status(Strategy::checked(validate_status))
@@ -50,11 +53,20 @@ impl Hooks for StatefulSet {
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
+        // These can't change, so they are judged once.
+        let spec = Node::of(obj, "spec");
+        for claim in spec.list("volumeClaimTemplates") {
+            pod_spec::claim_spec(&claim.get("spec"), &mut errors);
+        }
+        if !spec.is_empty("serviceName") {
+            spec.named("serviceName", names::is_dns1123_label, &mut errors);
+        }
         errors
     }
 
-    fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
-        let mut errors = self.validate(new, ctx);
+    fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
+        let mut errors = ErrorList::new();
+        validate(new, &mut errors);
         let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
         immutable(&new, &old, "selector", &mut errors);
         immutable(&new, &old, "volumeClaimTemplates", &mut errors);
@@ -88,17 +100,13 @@ fn validate(set: &Value, errors: &mut ErrorList) {
             policy.always_one_of(key, &["Retain", "Delete"], errors);
         }
     }
-    for claim in spec.list("volumeClaimTemplates") {
-        pod_spec::claim_spec(&claim.get("spec"), errors);
-    }
+
     spec.nonnegative("replicas", errors);
     spec.nonnegative("minReadySeconds", errors);
     if let Some(start) = spec.get("ordinals").opt_int("start").filter(|s| *s < 0) {
         errors.push(field::invalid(&spec.path.child("ordinals.start"), &start, NOT_NEGATIVE));
     }
-    if !spec.is_empty("serviceName") {
-        spec.named("serviceName", names::is_dns1123_label, errors);
-    }
+
     workload::selector(&spec, "statefulset", errors);
     workload::template_labels(&spec, false, Some(""), errors);
     template(&spec, errors);
@@ -112,13 +120,13 @@ fn template(spec: &Node<'_>, errors: &mut ErrorList) {
     if let Some(pod) = value.get_mut("spec").and_then(Value::as_object_mut) {
         pod.remove("subdomain");
         pod.remove("hostname");
-        let claims: Vec<Value> =
-            spec.list("volumeClaimTemplates").iter().map(|c| c.value["metadata"]["name"].clone()).collect();
+        let claims: BTreeSet<&str> =
+            spec.list("volumeClaimTemplates").iter().map(|claim| claim.get("metadata").str("name")).collect();
         if !claims.is_empty() {
             let mut volumes: Vec<Value> =
                 claims.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}})).collect();
             let own = pod.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
-            volumes.extend(own.into_iter().filter(|v| !claims.contains(&v["name"])));
+            volumes.extend(own.into_iter().filter(|v| !claims.contains(cells::str(v, "name"))));
             pod.insert("volumes".to_owned(), volumes.into());
         }
     }
@@ -133,7 +141,7 @@ fn strategy(spec: &Node<'_>, errors: &mut ErrorList) {
         "OnDelete" => {
             if let Some(rolling) = rolling {
                 let why = "only allowed for updateStrategy 'RollingUpdate'";
-                errors.push(field::invalid(&rolling.path, rolling.value, why).showing(internal(&rolling)));
+                errors.push(field::invalid(&rolling.path, rolling.value, why));
             }
         }
         "RollingUpdate" => {
@@ -147,21 +155,8 @@ fn strategy(spec: &Node<'_>, errors: &mut ErrorList) {
                 workload::at_most_all(&unavailable, errors);
             }
         }
-        ty => {
-            let rolling = rolling.map_or_else(|| "null".to_owned(), |r| internal(&r));
-            let shown = in_order([("Type", go::json(&ty.into())), ("RollingUpdate", rolling)]);
-            let why = "must be 'RollingUpdate' or 'OnDelete'";
-            errors.push(field::invalid(&strategy.path, ty, why).showing(shown));
-        }
+        _ => spec.invalid("updateStrategy", "must be 'RollingUpdate' or 'OnDelete'", errors),
     }
-}
-
-/// As Kubernetes' internal type prints itself.
-fn internal(rolling: &Node<'_>) -> String {
-    in_order([
-        ("Partition", rolling.int("partition").to_string()),
-        ("MaxUnavailable", go::json(rolling.get("maxUnavailable").value)),
-    ])
 }
 
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {

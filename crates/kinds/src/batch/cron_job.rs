@@ -9,7 +9,6 @@ use trireme_machinery::meta;
 use trireme_machinery::path::Path;
 
 use crate::cells;
-use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
@@ -34,9 +33,14 @@ impl Hooks for CronJob {
     }
 
     fn warnings(&self, job: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let name = pod_warnings::of_name(job, old, "Pod names and hostnames");
-        let template = ["spec", "jobTemplate", "spec", "template"];
-        name.into_iter().chain(pod_warnings::of_workload(job, old, &template)).collect()
+        let spec = Node::of(job, "spec");
+        let mut warnings = super::warnings::of(job, old, &spec.get("jobTemplate").get("spec"));
+        if spec.str("schedule").contains("TZ") {
+            let warning = "cannot use TZ or CRON_TZ in spec.spec.schedule, use timeZone instead, see \
+                           https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details";
+            warnings.push(warning.to_owned());
+        }
+        warnings
     }
 
     fn validate(&self, job: &Value, _: &Context<'_>) -> ErrorList {
@@ -96,9 +100,11 @@ fn validate_all(job: &Value, old: Option<&Value>, errors: &mut ErrorList) {
     }
     let spec = Node::of(job, "spec");
     if spec.required("schedule", errors) {
-        schedule::validate(&spec, errors);
+        schedule::validate(&spec, old.is_some_and(|old| cells::str(old, "spec.schedule").contains("TZ")), errors);
     }
-    if let Some(zone) = spec.given("timeZone") {
+    if let Some(zone) = spec.given("timeZone")
+        && old.is_none_or(|old| old["spec"]["timeZone"] != *zone.value)
+    {
         schedule::time_zone(&zone, errors);
     }
     spec.nonnegative("startingDeadlineSeconds", errors);
@@ -107,12 +113,10 @@ fn validate_all(job: &Value, old: Option<&Value>, errors: &mut ErrorList) {
     spec.nonnegative("failedJobsHistoryLimit", errors);
     let template = spec.get("jobTemplate").get("spec");
     validate::spec(&template, errors);
-    for (key, why) in [
-        ("manualSelector", "`manualSelector` not allowed in job template"),
-        ("selector", "`selector` will be auto-generated"),
-    ] {
-        if template.flag(key) || (key == "selector" && template.has(key)) {
-            template.invalid(key, why, errors);
-        }
+    if template.has("selector") {
+        template.invalid("selector", "`selector` will be auto-generated", errors);
+    }
+    if template.flag("manualSelector") {
+        errors.push(field::not_supported(&template.path.child("manualSelector"), &true, ["nil", "false"]));
     }
 }

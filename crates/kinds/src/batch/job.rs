@@ -14,7 +14,6 @@ use trireme_machinery::path::Path;
 use trireme_machinery::tree;
 
 use crate::cells;
-use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
@@ -69,8 +68,7 @@ impl Hooks for Job {
     }
 
     fn warnings(&self, job: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let name = pod_warnings::of_name(job, old, "Pod names and hostnames");
-        name.into_iter().chain(pod_warnings::of_workload(job, old, &["spec", "template"])).collect()
+        super::warnings::of(job, old, &Node::of(job, "spec"))
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {

@@ -8,6 +8,7 @@ mod schedule;
 mod status;
 mod update;
 mod validate;
+mod warnings;
 
 pub(crate) use defaults::DEFAULTS;
 

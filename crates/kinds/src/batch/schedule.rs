@@ -8,15 +8,18 @@ const DESCRIPTORS: [&str; 7] = ["@yearly", "@annually", "@monthly", "@weekly", "
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
-/// The schedule of a spec.
-pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
+/// The schedule of a spec. Only one that `had_zone` in it before may name a time zone.
+pub(super) fn validate(spec: &Node<'_>, had_zone: bool, errors: &mut ErrorList) {
     let text = spec.str("schedule");
     if let Err(why) = parse(text) {
         spec.invalid("schedule", why, errors);
     }
     if text.contains("TZ") {
-        let why = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
-        errors.push(field::invalid(&spec.path.child("schedule"), text, why));
+        if !had_zone {
+            spec.invalid("schedule", "cannot use TZ or CRON_TZ in schedule, use timeZone field instead", errors);
+        } else if spec.has("timeZone") {
+            spec.invalid("schedule", "cannot use both timeZone field and TZ or CRON_TZ in schedule", errors);
+        }
     }
 }
 
@@ -53,9 +56,6 @@ fn range(text: &str, min: u32, max: u32, names: &[&str]) -> Result<(), String> {
     let parts: Vec<&str> = text.split('/').collect();
     let bounds: Vec<&str> = parts[0].split('-').collect();
     let (start, mut end) = if matches!(bounds[0], "*" | "?") {
-        if bounds.len() > 1 {
-            return Err(format!("too many hyphens: {text}"));
-        }
         (min, max)
     } else {
         let start = number_or_name(bounds[0], min, names)?;

@@ -1,10 +1,9 @@
 //! What is wrong with the spec of a Job, in a Job or in the template of a CronJob.
 
 use trireme_machinery::field::{self, ErrorList};
-use trireme_machinery::go;
 use trireme_machinery::names;
 
-use crate::check::{Node, in_order};
+use crate::check::Node;
 use crate::core::pod_spec;
 
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
@@ -234,16 +233,8 @@ fn exit_codes(codes: &Node<'_>, containers: &[&str], errors: &mut ErrorList) {
 fn success_policy(spec: &Node<'_>, policy: &Node<'_>, indexed: bool, errors: &mut ErrorList) {
     let rules = policy.list("rules");
     if !indexed {
-        let printed: Vec<_> = rules
-            .iter()
-            .map(|r| {
-                let json = |key: &str| go::json(r.get(key).value);
-                in_order([("SucceededIndexes", json("succeededIndexes")), ("SucceededCount", json("succeededCount"))])
-            })
-            .collect();
-        let rules = if policy.has("rules") { format!("[{}]", printed.join(",")) } else { "null".to_owned() };
         let why = "requires indexed completion mode";
-        errors.push(field::invalid(&policy.path, policy.value, why).showing(in_order([("Rules", rules)])));
+        errors.push(field::invalid(&policy.path, policy.value, why));
         return;
     }
     if rules.is_empty() {
@@ -261,7 +252,7 @@ fn success_policy(spec: &Node<'_>, policy: &Node<'_>, indexed: bool, errors: &mu
                 "at least one of succeededCount or succeededIndexes must be specified",
             ));
         }
-        let mut total = None;
+        let mut total = indexes.as_ref().map(|_| 0);
         if let Some(indexes) = &indexes {
             match super::indexes::count(indexes.text(), completions) {
                 Ok(number) => total = Some(number),

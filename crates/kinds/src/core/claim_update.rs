@@ -92,7 +92,8 @@ pub(super) fn status(new: &Value, _: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn nonnegative(amount: &Node<'_>, errors: &mut ErrorList) {
+/// An amount of storage is not negative.
+pub(super) fn nonnegative(amount: &Node<'_>, errors: &mut ErrorList) {
     if let Some(quantity) = amount.quantity().filter(Quantity::is_negative) {
         errors.push(field::invalid(&amount.path, &quantity.value(), "must be a valid resource quantity"));
     }

@@ -54,8 +54,8 @@ fn validate(map: &Value, errors: &mut ErrorList) {
     let (text, binary) = (root.entries("data"), root.entries("binaryData"));
     let mut size = super::data::keys(&text, str::len, errors);
     for (key, node) in &text {
-        if binary.iter().any(|(k, _)| k == key) {
-            errors.push(field::invalid(&node.path, *key, format!("duplicate of key present in binaryData[{key}]")));
+        if map["binaryData"].get(key).is_some() {
+            errors.push(field::invalid(&node.path, *key, "duplicate of key present in binaryData"));
         }
     }
     size += super::data::keys(&binary, super::data::decoded_length, errors);

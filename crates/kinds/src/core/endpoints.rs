@@ -19,6 +19,8 @@ pub(crate) fn definition() -> Definition {
         .create_on_update()
         .table(TABLE)
         .check(validate)
+        .check_update(validate_update)
+        .warn(warnings)
 }
 
 /// What `kubectl get` shows.
@@ -74,4 +76,21 @@ fn validate(endpoints: &Value, errors: &mut ErrorList) {
             }
         }
     }
+}
+
+/// Subsets that stay as they are are not judged again.
+fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
+    if new["subsets"] != old["subsets"] {
+        validate(new, errors);
+    }
+}
+
+/// Of addresses that are not in canonical form; the controller writes none.
+fn warnings(endpoints: &Value) -> Vec<String> {
+    if endpoints["metadata"]["labels"]["endpoints.kubernetes.io/managed-by"] == "endpoint-controller" {
+        return Vec::new();
+    }
+    let subsets = Node::root(endpoints).list("subsets");
+    let addresses = subsets.iter().flat_map(|subset| [subset.list("addresses"), subset.list("notReadyAddresses")]);
+    addresses.flatten().filter_map(|address| ip::address_warning(&address.get("ip"))).collect()
 }

@@ -60,6 +60,9 @@ pub(crate) fn current_update(new: &Value, old: &Value) -> ErrorList {
         immutable(&is, &was, key, &mut errors);
     }
     once(&is, &was, "related", reference, &mut errors);
+    if is.str("reportingComponent") != was.str("reportingComponent") {
+        errors.push(field::invalid(&Path::new("reportingController"), is.str("reportingComponent"), IMMUTABLE));
+    }
     immutable(&is, &was, "reportingInstance", &mut errors);
     errors
 }

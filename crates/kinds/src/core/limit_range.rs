@@ -10,6 +10,7 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
 use trireme_machinery::names;
+use trireme_machinery::quantity::Quantity;
 
 /// What it is.
 pub(crate) fn definition() -> Definition {
@@ -38,7 +39,10 @@ fn validate(range: &Value, errors: &mut ErrorList) {
     for limit in Node::of(range, "spec").list("limits") {
         let ty = limit.str("type");
         limit.named("type", names::is_qualified_name, errors);
-        if !ty.is_empty() && !ty.contains('/') && !matches!(ty, "Pod" | "Container" | "PersistentVolumeClaim") {
+        if names::is_qualified_name(ty).is_empty()
+            && !ty.contains('/')
+            && !matches!(ty, "Pod" | "Container" | "PersistentVolumeClaim")
+        {
             limit.invalid("type", "must be a standard limit type or fully qualified", errors);
         }
         if seen.contains(&ty) {
@@ -52,32 +56,68 @@ fn validate(range: &Value, errors: &mut ErrorList) {
             }
             for (resource, amount) in limit.entries(key) {
                 pod_spec::limit_resource_name(ty, resource, &amount.path, errors);
-                pod_spec::quantity_value(resource, &amount, errors);
             }
         }
+        if ty == "PersistentVolumeClaim" && !limit.get("min").has("storage") && !limit.get("max").has("storage") {
+            let why = "either minimum or maximum storage value is required, but neither was provided";
+            errors.push(field::required(&limit.path.child("limits"), why));
+        }
         order(&limit, errors);
+        ratios(&limit, errors);
     }
+}
+
+/// The amount of a resource under `min`, `max` and so on. Pods have no defaults.
+fn amount(limit: &Node<'_>, key: &str, resource: &str) -> Option<Quantity> {
+    limit.get(key).get(resource).quantity().filter(|_| limit.str("type") != "Pod" || !key.starts_with("default"))
 }
 
 /// The least is not more than the most, and the defaults lie between.
 fn order(limit: &Node<'_>, errors: &mut ErrorList) {
-    let amount = |key: &str, resource: &str| limit.get(key).get(resource).quantity();
-    let pairs = [
-        ("min", "max", "min value", "max value"),
-        ("defaultRequest", "max", "default request value", "max value"),
-        ("min", "defaultRequest", "min value", "default request value"),
-        ("defaultRequest", "default", "default request value", "default limit value"),
-        ("default", "max", "default value", "max value"),
-        ("min", "default", "min value", "default value"),
-    ];
-    for (low, high, low_name, high_name) in pairs {
-        for (resource, node) in limit.entries(low) {
-            if let (Some(less), Some(more)) = (node.quantity(), amount(high, resource))
+    const REQUEST: &str = "defaultRequest";
+    // The lesser and the greater with what they are called, which of them is blamed, and which is shown.
+    for ((low, low_name), (high, high_name), blamed, shown) in [
+        (("min", "min"), ("max", "max"), "min", "min"),
+        (("min", "min"), (REQUEST, "default request"), REQUEST, REQUEST),
+        ((REQUEST, "default request"), ("max", "max"), REQUEST, REQUEST),
+        ((REQUEST, "default request"), ("default", "default limit"), REQUEST, REQUEST),
+        (("min", "min"), ("default", "default"), "default", "min"),
+        (("default", "default"), ("max", "max"), "default", "max"),
+    ] {
+        for (resource, node) in limit.entries(blamed) {
+            if let [Some(less), Some(more)] = [low, high].map(|key| amount(limit, key, resource))
                 && less > more
             {
-                let why = format!("{low_name} {less} is greater than {high_name} {more}");
-                errors.push(field::invalid(&node.path, &less.to_string(), why));
+                let why = format!("{low_name} value {less} is greater than {high_name} value {more}");
+                errors.push(field::invalid(&node.path, &limit.value[shown][resource], why));
             }
+        }
+    }
+}
+
+/// How far a limit may be above its request.
+fn ratios(limit: &Node<'_>, errors: &mut ErrorList) {
+    for (resource, node) in limit.entries("maxLimitRequestRatio") {
+        let Some(ratio) = node.quantity() else { continue };
+        if ratio.as_f64() < 1.0 {
+            errors.push(field::invalid(&node.path, node.value, format!("ratio {ratio} is less than 1")));
+        }
+        let [Some(min), Some(max)] = ["min", "max"].map(|key| amount(limit, key, resource)) else { continue };
+        // In thousandths, so that 300m over 100m is exactly 3.
+        let milli = |quantity: &Quantity| (quantity.as_f64() * 1000.0).round();
+        let most = milli(&max) / milli(&min);
+        if milli(&ratio) / 1000.0 > most {
+            let why = format!("ratio {ratio} is greater than max/min = {most:.6}");
+            errors.push(field::invalid(&node.path, node.value, why));
+        }
+    }
+    for (resource, node) in limit.entries("defaultRequest") {
+        if let (Some(default), Some(request)) = (amount(limit, "default", resource), node.quantity())
+            && default != request
+            && !pod_spec::may_overcommit(resource)
+        {
+            let why = format!("default value {default} must equal to defaultRequest value {request} in {resource}");
+            errors.push(field::invalid(&node.path, node.value, why));
         }
     }
 }

@@ -1,7 +1,5 @@
 //! What is wrong with `status.loadBalancer`, of a Service or of an Ingress.
 
-use std::net::IpAddr;
-
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::names;
@@ -48,7 +46,13 @@ fn hostname(point: &Node<'_>, errors: &mut ErrorList) {
     if !point.is_empty("hostname") {
         point.named("hostname", names::is_dns1123_subdomain, errors);
     }
-    if point.str("hostname").parse::<IpAddr>().is_ok() {
+    if ip::parse(point.str("hostname")).is_some() {
         point.invalid("hostname", "must be a DNS name, not an IP address", errors);
     }
+}
+
+/// Of addresses that are not in canonical form.
+pub(crate) fn warnings(object: &Value) -> Vec<String> {
+    let points = Node::of(object, "status").get("loadBalancer").list("ingress");
+    points.into_iter().filter_map(|point| ip::address_warning(&Node { value: &point.value["ip"], ..point })).collect()
 }

@@ -9,6 +9,7 @@ mod defaults;
 mod endpoints;
 pub(crate) mod event;
 pub(crate) mod event_validate;
+mod key_pair;
 mod limit_range;
 pub(crate) mod load_balancer;
 mod namespace;

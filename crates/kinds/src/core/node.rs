@@ -1,6 +1,6 @@
 //! Node (v1).
 
-use crate::check::{Node, in_order};
+use crate::check::{Node, POSITIVE, in_order};
 use crate::core::node_status;
 use crate::ip;
 use std::collections::BTreeSet;
@@ -71,6 +71,7 @@ impl Hooks for NodeRules {
         if !spec.is_empty("externalID") {
             warnings.push("spec.externalID: this field is deprecated, and is unused by Kubernetes".to_owned());
         }
+        warnings.extend(spec.list("podCIDRs").iter().flat_map(ip::range_warnings));
         warnings
     }
 
@@ -166,6 +167,9 @@ fn validate(node: &Value, errors: &mut ErrorList) {
     let spec = Node::of(node, "spec");
     taints(&spec, errors);
     node_status::validate(node, errors);
+    if let Some(swap) = cells::at(node, "status.nodeInfo.swap.capacity").as_i64().filter(|swap| *swap <= 0) {
+        errors.push(field::invalid(&Path::new("metadata").child("nodeSwapStatus").child("capacity"), &swap, POSITIVE));
+    }
     let ranges = spec.list("podCIDRs");
     for range in &ranges {
         errors.extend(ip::range(&range.path, range.text()));

@@ -2,6 +2,7 @@
 
 use crate::check::{Node, POSITIVE, immutable};
 use crate::core::pod_spec;
+use crate::internal;
 use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
@@ -57,15 +58,19 @@ impl Hooks for PersistentVolume {
             all.filter(|(key, _)| !NOT_SOURCES.contains(&key.as_str())).map(|(k, v)| (k.clone(), v.clone())).collect()
         };
         if sources(&new) != sources(&old) {
+            let diff = internal::difference_without("core.v1.PersistentVolumeSpec", &NOT_SOURCES, old.value, new.value);
             errors.push(field::forbidden(
                 &new.path.child("persistentvolumesource"),
-                "spec.persistentvolumesource is immutable after creation",
+                format!("spec.persistentvolumesource is immutable after creation\n{diff}"),
             ));
         }
         // Upstream names these two without their parent.
         immutable(&Node::root(new.value), &old, "volumeMode", &mut errors);
-        if old.has("nodeAffinity") {
-            immutable(&Node::root(new.value), &old, "nodeAffinity", &mut errors);
+        let affinity = Node::of(new.value, "nodeAffinity");
+        if old.has("nodeAffinity") && !is_same_affinity(affinity.value, &old.value["nodeAffinity"]) {
+            let why = "field is immutable, except for updating from beta label to GA";
+            let shown = internal::shown("core.v1.VolumeNodeAffinity", affinity.value);
+            errors.push(field::invalid(&affinity.path, affinity.value, why).showing(shown));
         }
         if old.has("volumeAttributesClassName") && !new.has("volumeAttributesClassName") {
             let at = new.path.child("volumeAttributesClassName");
@@ -146,6 +151,7 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
         errors.push(field::not_supported(&capacity.path, capacity.value, ["storage"]));
     }
     for (_, amount) in &amounts {
+        super::claim_update::nonnegative(amount, errors);
         if amount.quantity().is_some_and(|q| q.is_zero() || q.is_negative()) {
             errors.push(field::invalid(&amount.path, amount.text(), POSITIVE));
         }
@@ -163,8 +169,9 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
         }
     }
     pod_spec::persistent_sources(&spec, meta::name(volume), affinity.is_some(), errors);
-    let path = spec.get("hostPath").str("path").trim_end_matches('/');
-    if spec.has("hostPath") && path.is_empty() && spec.str("persistentVolumeReclaimPolicy") == "Recycle" {
+    let path = spec.get("hostPath").str("path");
+    let is_root = path.starts_with('/') && path.split('/').all(|part| matches!(part, "" | "."));
+    if is_root && spec.str("persistentVolumeReclaimPolicy") == "Recycle" {
         let at = spec.path.child("persistentVolumeReclaimPolicy");
         errors.push(field::forbidden(&at, "may not be 'recycle' for a hostPath mount of '/'"));
     }
@@ -195,5 +202,27 @@ fn prepare_status(new: &mut Value, old: &Value, ctx: &Context<'_>) {
         }
     } else if let (None, Some(time)) = (has, had) {
         new["status"][key] = time.clone();
+    }
+}
+
+/// Labels of Nodes, and those that took their place.
+const SUCCESSORS: [(&str, &str); 5] = [
+    ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"),
+    ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
+    ("beta.kubernetes.io/os", "kubernetes.io/os"),
+    ("beta.kubernetes.io/arch", "kubernetes.io/arch"),
+    ("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type"),
+];
+
+/// Whether nothing changed but labels to their successors.
+fn is_same_affinity(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(is), Value::Object(was)) => {
+            is.len() == was.len() && is.iter().all(|(key, value)| is_same_affinity(value, &old[key]))
+        }
+        (Value::Array(is), Value::Array(was)) => {
+            is.len() == was.len() && is.iter().zip(was).all(|(is, was)| is_same_affinity(is, was))
+        }
+        _ => new == old || SUCCESSORS.iter().any(|(beta, stable)| old == beta && new == stable),
     }
 }

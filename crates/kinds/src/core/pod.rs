@@ -22,7 +22,8 @@ pub(crate) fn definition() -> Definition {
     let status = Strategy::new(|new, old, _| pod_update::status(new, old))
         .resets(&["metadata", "ownerReferences"])
         .resets(&["metadata", "deletionTimestamp"])
-        .prepared_by(prepare_status);
+        .prepared_by(prepare_status)
+        .warns(pod_warnings::of_status);
     Definition::new("", "v1", "Pod", "pods")
         .returns_deleted()
         .short(&["po"])
@@ -82,6 +83,10 @@ impl Hooks for Pod {
             "spec.hostNetwork" => (cells::at(pod, name) == &Value::Bool(true)).to_string(),
             name => cells::str(pod, name).to_owned(),
         }
+    }
+
+    fn warnings_before_create(&self, pod: &Value) -> Vec<String> {
+        pod_warnings::of_app_armor(pod)
     }
 
     fn prepare_create(&self, pod: &mut Value, ctx: &Context<'_>) {

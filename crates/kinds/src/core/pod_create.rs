@@ -3,10 +3,8 @@
 use serde_json::{Value, json};
 use trireme_machinery::{resources, tree};
 
-use super::pod_spec::is_huge_page;
+use super::pod_spec::{APP_ARMOR, is_huge_page};
 
-/// With the name of a container, the annotation that named its profile before there was a field for it.
-pub(super) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 const MAX_PROFILE: usize = 4095;
 
 /// Completes a new Pod.

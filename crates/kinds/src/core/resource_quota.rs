@@ -2,6 +2,7 @@
 
 use crate::check::Node;
 use crate::core::pod_spec;
+use crate::internal;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
@@ -57,6 +58,7 @@ fn amounts(quota: &Value, limits: bool) -> String {
 }
 
 const TERMINATING: &str = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity";
+const UNFIT: &str = "unsupported scope applied to resource";
 const SCOPES: [&str; 7] = [
     "Terminating",
     "NotTerminating",
@@ -74,13 +76,28 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
     if scopes.iter().any(|s| !SCOPES.contains(&s.text())) {
         spec.invalid("scopes", "unsupported scope", errors);
     }
-    for (a, b) in [("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating")] {
-        if [a, b].iter().all(|scope| scopes.iter().any(|s| s.text() == *scope)) {
-            spec.invalid("scopes", "conflicting scopes", errors);
-        }
+    let hard = spec.entries("hard");
+    let unfit: Vec<&str> =
+        SCOPES.into_iter().filter(|scope| hard.iter().any(|(resource, _)| !applies(scope, resource))).collect();
+    if scopes.iter().any(|scope| unfit.contains(&scope.text())) {
+        spec.invalid("scopes", UNFIT, errors);
     }
-    let at = spec.path.child("scopeSelector").child("matchExpressions");
-    for expression in spec.get("scopeSelector").list("matchExpressions") {
+    if conflict(&Vec::from_iter(scopes.iter().map(Node::text))) {
+        spec.invalid("scopes", "conflicting scopes", errors);
+    }
+    let selector = spec.get("scopeSelector");
+    let at = selector.path.child("matchExpressions");
+    let selected: Vec<&str> = selector.list("matchExpressions").iter().map(|one| one.str("scopeName")).collect();
+    if selected.iter().any(|scope| unfit.contains(scope)) {
+        errors.push(
+            field::invalid(&at, selector.value, UNFIT)
+                .showing(internal::shown("core.v1.ScopeSelector", selector.value)),
+        );
+    }
+    if conflict(&selected) {
+        errors.push(field::invalid(&at, &spec.value["scopes"], "conflicting scopes"));
+    }
+    for expression in selector.list("matchExpressions") {
         let (scope, operator) = (expression.str("scopeName"), expression.str("operator"));
         let values = expression.list("values");
         if !SCOPES.contains(&scope) {
@@ -107,12 +124,29 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
     }
 }
 
+/// Whether a quota of that scope can bound a resource.
+fn applies(scope: &str, resource: &str) -> bool {
+    match scope {
+        _ if !pod_spec::is_quota_resource(resource) => true,
+        "BestEffort" => resource == "pods",
+        "VolumeAttributesClass" => matches!(resource, "persistentvolumeclaims" | "requests.storage"),
+        _ => matches!(resource.rsplit('.').next(), Some("pods" | "cpu" | "memory")),
+    }
+}
+
+/// Whether a scope and its opposite are among them.
+fn conflict(scopes: &[&str]) -> bool {
+    let opposites = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
+    opposites.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope)))
+}
+
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
     let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
     let scopes = |spec: &Node<'_>| {
         let mut scopes: Vec<String> = spec.list("scopes").iter().map(|s| s.text().to_owned()).collect();
         scopes.sort();
+        scopes.dedup();
         scopes
     };
     if scopes(&is) != scopes(&was) {

@@ -43,6 +43,14 @@ impl Hooks for Secret {
         }
     }
 
+    fn warnings(&self, secret: &Value, _: Option<&Value>, _: &Context<'_>) -> Vec<String> {
+        if secret["type"] != "kubernetes.io/tls" {
+            return Vec::new();
+        }
+        let file = |name: &str| STANDARD.decode(Node::of(secret, "data").str(name)).unwrap_or_default();
+        Vec::from_iter(super::key_pair::check(&file("tls.crt"), &file("tls.key")).err())
+    }
+
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);

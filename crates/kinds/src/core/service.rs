@@ -21,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .stored_at("services/specs")
         .serves("proxy", "ServiceProxyOptions", &["create", "delete", "get", "patch", "update"])
-        .status(Strategy::checked(super::load_balancer::of_service))
+        .status(Strategy::checked(super::load_balancer::of_service).warns(super::load_balancer::warnings))
         .create_on_update()
         .names(NameRule::Label)
         .hooks(Service)

@@ -8,7 +8,7 @@ use crate::cells;
 pub(super) fn drop_what_the_type_has_not(new: &mut Value, old: &Value) {
     let ty = |service: &Value| cells::str(service, "spec.type").to_owned();
     let (is, was) = (ty(new), ty(old));
-    let has_cluster_ip = |ty: &str| matches!(ty, "ClusterIP" | "NodePort" | "LoadBalancer");
+    let has_cluster_ip = |ty: &str| ty != "ExternalName";
     if has_cluster_ip(&was) && !has_cluster_ip(&is) {
         let same_ips = same(new, old, "clusterIP") && same(new, old, "clusterIPs");
         drop_if(new, same_ips, &["clusterIP", "clusterIPs"]);
@@ -17,7 +17,7 @@ pub(super) fn drop_what_the_type_has_not(new: &mut Value, old: &Value) {
         let same_policy = same(new, old, "ipFamilyPolicy");
         drop_if(new, same_policy, &["ipFamilyPolicy"]);
     }
-    if has_node_ports(&was, old) && !has_node_ports(&is, new) && same_node_ports(new, old) {
+    if has_node_ports(&was) && !has_node_ports(&is) && same_node_ports(new, old) {
         for port in new["spec"]["ports"].as_array_mut().into_iter().flatten() {
             if let Some(port) = port.as_object_mut() {
                 port.remove("nodePort");
@@ -47,9 +47,8 @@ pub(super) fn drop_what_the_type_has_not(new: &mut Value, old: &Value) {
     }
 }
 
-fn has_node_ports(ty: &str, service: &Value) -> bool {
-    ty == "NodePort"
-        || (ty == "LoadBalancer" && cells::at(service, "spec.allocateLoadBalancerNodePorts") != &Value::Bool(false))
+fn has_node_ports(ty: &str) -> bool {
+    matches!(ty, "NodePort" | "LoadBalancer")
 }
 
 fn externally_accessible(ty: &str, service: &Value) -> bool {

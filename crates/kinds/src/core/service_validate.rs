@@ -19,6 +19,7 @@ const MAX_AFFINITY_SECONDS: i64 = 86400;
 /// Of a Service that is created or changed.
 pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
     let spec = Node::of(service, "spec");
+    topology_mode(&Node::of(service, "metadata").get("annotations"), errors);
     let ty = spec.str("type");
     let ips: Vec<&str> = spec.list("clusterIPs").iter().map(Node::text).collect();
     let headless = ips == ["None"];
@@ -65,6 +66,16 @@ pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
     traffic(&spec, ty, errors);
 }
 
+/// The annotation and its forerunner agree.
+fn topology_mode(annotations: &Node<'_>, errors: &mut ErrorList) {
+    const MODE: &str = "service.kubernetes.io/topology-mode";
+    const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
+    if annotations.has(MODE) && annotations.has(HINTS) && annotations.str(MODE) != annotations.str(HINTS) {
+        let why = format!("must match annotations[{HINTS}] when both are specified");
+        errors.push(field::invalid(&annotations.path.key(MODE), annotations.str(MODE), why));
+    }
+}
+
 fn external_name(spec: &Node<'_>, errors: &mut ErrorList) {
     let why = "may not be set for ExternalName services";
     for key in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
@@ -72,7 +83,8 @@ fn external_name(spec: &Node<'_>, errors: &mut ErrorList) {
             errors.push(field::forbidden(&spec.path.child(key), why));
         }
     }
-    let name = spec.str("externalName").trim_end_matches('.');
+    let name = spec.str("externalName");
+    let name = name.strip_suffix('.').unwrap_or(name);
     let at = spec.path.child("externalName");
     if name.is_empty() {
         errors.push(field::required(&at, ""));
@@ -218,7 +230,7 @@ fn cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList) {
 
 /// Addresses that no endpoint can have.
 pub(crate) fn endpoint_ip(text: &str, at: &Path, errors: &mut ErrorList) {
-    let Ok(ip) = text.parse::<IpAddr>() else {
+    let Some(ip) = ip::parse(text) else {
         errors.push(field::invalid(at, text, "must be a valid IP address"));
         return;
     };
@@ -288,6 +300,9 @@ fn traffic(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
 
 /// What a change may not do.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
+    let annotated = old["metadata"]["annotations"][SOURCE_RANGES].as_str().unwrap_or_default();
+    let had = ["clusterIPs", "externalIPs", "loadBalancerSourceRanges"].map(|key| Node::of(old, "spec").list(key));
+    ip::tolerate(had.iter().flatten().map(Node::text).chain(annotated.split(',')).map(str::trim), errors);
     let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
     let balancer = |spec: &Node<'_>| spec.str("type") == "LoadBalancer";
     if balancer(&new) && balancer(&old) && new.get("loadBalancerClass").value != old.get("loadBalancerClass").value {
@@ -301,7 +316,9 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
         return;
     }
     primary(&new, &old, "clusterIPs", errors);
-    primary(&new, &old, "ipFamilies", errors);
+    if new.str("clusterIP") != "None" && old.str("clusterIP") != "None" {
+        primary(&new, &old, "ipFamilies", errors);
+    }
 }
 
 /// The first of two stays what it is; the second may come and go with the policy.
@@ -310,10 +327,11 @@ fn primary(new: &Node<'_>, old: &Node<'_>, list: &str, errors: &mut ErrorList) {
     let (Some(first), Some(had)) = (is.first(), was.first()) else { return };
     let second_changed = is.len() == 2 && was.len() == 2 && is[1].value != was[1].value;
     if first.value != had.value || second_changed {
-        new.invalid(list, "may not change once set", errors);
+        let at = if first.value == had.value { &is[1].path } else { &first.path };
+        errors.push(field::invalid(at, new.get(list).value, "may not change once set"));
     } else if is.len() < was.len() && new.str("ipFamilyPolicy") != "SingleStack" {
-        let why = "must be 'SingleStack' to release the secondary";
-        let what = if list == "clusterIPs" { "cluster IP" } else { "ip family" };
+        let why = "must be set to 'SingleStack' when releasing the secondary";
+        let what = if list == "clusterIPs" { "cluster IP" } else { "ipFamily" };
         errors.push(field::invalid(
             &new.path.child("ipFamilyPolicy"),
             new.str("ipFamilyPolicy"),

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::check::Node;
+use crate::ip;
 
 /// Warnings about a Service.
 pub(super) fn of(service: &Value) -> Vec<String> {
@@ -34,7 +35,11 @@ pub(super) fn of(service: &Value) -> Vec<String> {
             "spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\"",
         ),
     ];
-    told.into_iter().filter(|(is, _)| *is).map(|(_, text)| text.to_owned()).collect()
+    let mut warnings: Vec<String> = told.into_iter().filter(|(is, _)| *is).map(|(_, text)| text.to_owned()).collect();
+    let addresses = [spec.list("clusterIPs"), spec.list("externalIPs"), vec![spec.get("loadBalancerIP")]];
+    warnings.extend(addresses.iter().flatten().filter_map(ip::address_warning));
+    warnings.extend(spec.list("loadBalancerSourceRanges").iter().flat_map(ip::range_warnings));
+    warnings
 }
 
 #[cfg(test)]

@@ -4,24 +4,17 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use serde_json::Value;
-use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::field::ErrorList;
 use trireme_machinery::path::Path;
 
 use super::columns::Printed;
-use super::rules::Rules;
-use super::{Custom, embedded, finalizers, lists};
-use crate::apiextensions::values;
+use super::{Custom, finalizers, lists, scale};
+use crate::ScalePaths;
+use crate::apiextensions::{Rules, embedded, values};
 use crate::check::Node;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::{Strategy, reset};
 use crate::table::Column;
-
-/// The paths of a scale's numbers.
-#[derive(Debug, Default)]
-struct Scale {
-    wanted: String,
-    found: String,
-}
 
 #[derive(Debug)]
 pub(super) struct CustomResource {
@@ -31,23 +24,19 @@ pub(super) struct CustomResource {
     selectable: Vec<String>,
     has_status: bool,
     rules: Option<Rules>,
-    scale: Option<Scale>,
+    scale: Option<ScalePaths>,
 }
 
 impl CustomResource {
     pub(super) fn new(custom: Arc<Custom>, version: &Node<'_>, has_status: bool) -> Self {
         let path = |field: &Node<'_>| field.str("jsonPath").trim_start_matches('.').to_owned();
-        let scale = |scale: Node<'_>| {
-            let path = |key: &str| scale.str(key).trim_start_matches('.').to_owned();
-            Scale { wanted: path("specReplicasPath"), found: path("statusReplicasPath") }
-        };
         Self {
             rules: Rules::new(&custom.props),
             custom,
             columns: Printed::of(version),
             selectable: version.list("selectableFields").iter().map(path).collect(),
             has_status,
-            scale: version.get("subresources").given("scale").map(scale),
+            scale: scale::paths(version),
         }
     }
 
@@ -56,9 +45,9 @@ impl CustomResource {
         let (props, root) = (&self.custom.props, Path::nil());
         let mut errors = ErrorList::new();
         values::validate(props, object, old, &root, &mut errors);
-        if let Some(scale) = &self.scale {
-            self.check_number(object, &scale.wanted, &mut errors);
-            self.check_number(object, &scale.found, &mut errors);
+        if let Some(paths) = &self.scale {
+            errors.extend(scale::validate_spec(paths, object));
+            errors.extend(scale::validate_status(paths, object));
         }
         embedded::validate(props, object, &root, &mut errors);
         errors.extend(self.twice(object, old));
@@ -79,8 +68,8 @@ impl CustomResource {
         if let (Some(props), Some(status)) = (self.custom.props.properties.get("status"), new.get("status")) {
             values::validate(props, status, old.get("status"), &Path::new("status"), &mut errors);
         }
-        if let Some(scale) = &self.scale {
-            self.check_number(new, &scale.found, &mut errors);
+        if let Some(paths) = &self.scale {
+            errors.extend(scale::validate_status(paths, new));
         }
         errors.extend(self.twice(new, Some(old)));
         errors.extend(self.broken(new, Some(old), &errors, ctx));
@@ -103,18 +92,6 @@ impl CustomResource {
     fn broken(&self, object: &Value, old: Option<&Value>, errors: &ErrorList, ctx: &Context<'_>) -> ErrorList {
         let props = &self.custom.props;
         self.rules.as_ref().map(|rules| rules.check(props, object, old, errors, ctx.interrupt)).unwrap_or_default()
-    }
-
-    fn check_number(&self, object: &Value, path: &str, errors: &mut ErrorList) {
-        let Some(number) = path.split('.').try_fold(object, |value, key| value.get(key)).and_then(Value::as_i64) else {
-            return;
-        };
-        let at = Path::new(&format!(".{path}"));
-        if number < 0 {
-            errors.push(field::invalid(&at, &number, "should be a non-negative integer"));
-        } else if number > i64::from(i32::MAX) {
-            errors.push(field::invalid(&at, &number, format!("should be less than or equal to {}", i32::MAX)));
-        }
     }
 }
 

@@ -7,11 +7,11 @@
 mod columns;
 mod conversion;
 mod decode;
-mod embedded;
 mod finalizers;
 mod hooks;
+mod jsonpath;
 mod lists;
-mod rules;
+mod scale;
 mod schema;
 
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::apiextensions::Props;
 pub use crate::apiextensions::{is_established, settle};
 use crate::check::Node;
 use crate::compare_versions;
-use crate::{Kind, Registry, Rules, ScalePaths, Subresource};
+use crate::{Kind, Registry, Rules, Subresource};
 pub use conversion::Conversion;
 
 const VERBS: [&str; 8] = ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
@@ -100,7 +100,7 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
     });
     let texts = |key: &str| names.list(key).iter().map(|name| name.text().to_owned()).collect();
     let parts = version.get("subresources");
-    let (has_status, scale) = (parts.has("status"), parts.given("scale"));
+    let (has_status, scale) = (parts.has("status"), scale::paths(version));
     let subresource = |name: &str, kind| Subresource { name: name.to_owned(), kind, verbs: owned(&UPDATE_VERBS) };
     let own = GroupVersionKind::new("", "", names.str("kind"));
     let scaled = scale.as_ref().map(|_| subresource("scale", GroupVersionKind::new("autoscaling", "v1", "Scale")));
@@ -118,11 +118,7 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
         verbs: owned(&VERBS),
         deprecation: version.flag("deprecated").then(|| deprecation(&spec, version)),
         subresources: scaled.into_iter().chain(has_status.then(|| subresource("status", own))).collect(),
-        scale: scale.map(|scale| ScalePaths {
-            spec_replicas: scale.str("specReplicasPath").to_owned(),
-            status_replicas: scale.str("statusReplicasPath").to_owned(),
-            selector: Some(scale.str("labelSelectorPath").to_owned()).filter(|path| !path.is_empty()),
-        }),
+        scale,
         storage: format!("{group}/{}", names.str("plural")),
         storage_version: format!("{group}/{storage}"),
         rules: Rules {

@@ -1,7 +1,8 @@
 //! EndpointSlice (v1 of discovery.k8s.io).
 
-use crate::check::{Node, immutable};
+use crate::check::Node;
 use crate::core::endpoint_ip;
+use crate::declarative::immutable;
 use crate::ip;
 use crate::metadata;
 use serde_json::Value;
@@ -50,6 +51,10 @@ impl Hooks for EndpointSlice {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
+        // Endpoints that stay as they are are not judged again.
+        if new["endpoints"] == old["endpoints"] {
+            errors.retain(|error| !error.field.starts_with("endpoints"));
+        }
         let (new, old) = (Node::root(new), Node::root(old));
         immutable(&new, &old, "addressType", &mut errors);
         errors

@@ -2,8 +2,8 @@
 
 use crate::check::Node;
 use crate::core::load_balancer;
+use crate::ip;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
 use trireme_machinery::names;
@@ -23,7 +23,7 @@ pub(crate) fn definition() -> Definition {
         .short(&["ing"])
         .stored_at("ingress")
         .generation()
-        .status(Strategy::checked(load_balancer::of_ingress))
+        .status(Strategy::checked(load_balancer::of_ingress).warns(load_balancer::warnings))
         .hooks(Ingress)
 }
 
@@ -149,7 +149,7 @@ fn host(rule: &Node<'_>, errors: &mut ErrorList) {
     if host.is_empty() {
         return;
     }
-    if host.parse::<IpAddr>().is_ok() {
+    if ip::parse(host).is_some() {
         rule.invalid("host", NOT_AN_ADDRESS, errors);
     }
     rule.named("host", host_rule(host), errors);

@@ -1,6 +1,7 @@
 //! IPAddress (v1 of networking.k8s.io).
 
-use crate::check::{Node, immutable};
+use crate::check::Node;
+use crate::declarative::immutable;
 use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

@@ -17,6 +17,8 @@ pub(crate) fn definition() -> Definition {
         .generation()
         .table(TABLE)
         .check(validate)
+        .check_update(validate_update)
+        .warn(|policy| ranges(policy).iter().flat_map(ip::range_warnings).collect())
 }
 
 /// What `kubectl get` shows.
@@ -45,6 +47,23 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     for kind in types.iter().filter(|t| !matches!(t.text(), "Ingress" | "Egress")) {
         errors.push(field::not_supported(&kind.path, kind.text(), ["Ingress", "Egress"]));
     }
+}
+
+fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
+    validate(new, errors);
+    ip::tolerate(ranges(old).iter().map(Node::text), errors);
+}
+
+/// All ranges that a policy names.
+fn ranges(policy: &Value) -> Vec<Node<'_>> {
+    let mut ranges = Vec::new();
+    for (rules, peers) in [("ingress", "from"), ("egress", "to")] {
+        for peer in Node::of(policy, "spec").list(rules).iter().flat_map(|rule| rule.list(peers)) {
+            let block = peer.get("ipBlock");
+            ranges.extend(block.given("cidr").into_iter().chain(block.list("except")));
+        }
+    }
+    ranges
 }
 
 fn port(port: &Node<'_>, errors: &mut ErrorList) {
@@ -97,10 +116,10 @@ fn ip_block(block: &Node<'_>, errors: &mut ErrorList) {
     }
     let range = block.get("cidr");
     errors.extend(ip::range(&range.path, range.text()));
-    let Some((outer, bits)) = cidr::parse(range.text()) else { return };
+    let Some((outer, bits)) = ip::parse_range(range.text()) else { return };
     for except in block.list("except") {
         errors.extend(ip::range(&except.path, except.text()));
-        let Some((inner, inner_bits)) = cidr::parse(except.text()) else { continue };
+        let Some((inner, inner_bits)) = ip::parse_range(except.text()) else { continue };
         let within = inner.is_ipv4() == outer.is_ipv4() && cidr::network(inner, bits) == cidr::network(outer, bits);
         if !within || bits >= inner_bits {
             errors.push(field::invalid(&except.path, except.text(), "must be a strict subset of `cidr`"));

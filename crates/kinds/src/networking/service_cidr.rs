@@ -1,9 +1,8 @@
 //! ServiceCIDR (v1 of networking.k8s.io).
 
-use crate::check::{Node, immutable};
+use crate::check::{IMMUTABLE, Node, immutable};
 use crate::ip;
 use serde_json::Value;
-use trireme_machinery::cidr;
 use trireme_machinery::field::{self, ErrorList};
 
 use crate::cells;
@@ -44,7 +43,8 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     for range in &ranges {
         errors.extend(ip::canonical_range(&range.path, range.text()));
     }
-    let families: Vec<bool> = ranges.iter().filter_map(|r| cidr::parse(r.text())).map(|(ip, _)| ip.is_ipv4()).collect();
+    let families: Vec<bool> =
+        ranges.iter().filter_map(|r| ip::parse_range(r.text())).map(|(ip, _)| ip.is_ipv4()).collect();
     if families.len() == 2 && families[0] == families[1] {
         let why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
         spec.invalid("cidrs", why, errors);
@@ -53,11 +53,13 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
-    let before = was.list("cidrs");
-    let grown = before.len() == 1 && is.list("cidrs").len() == 2 && is.list("cidrs")[0].text() == before[0].text();
-    if grown {
+    let (now, before) = (is.list("cidrs"), was.list("cidrs"));
+    if (before.len(), now.len()) == (1, 2) {
         validate(new, errors);
-    } else {
-        immutable(&is, &was, "cidrs", errors);
+    } else if before.len() != now.len() {
+        return immutable(&is, &was, "cidrs", errors);
+    }
+    for (range, _) in now.iter().zip(&before).filter(|(range, had)| range.value != had.value) {
+        errors.push(field::invalid(&range.path, range.value, IMMUTABLE));
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::HashSet;
 
 use crate::cells;
-use crate::check::{Node, immutable};
+use crate::check::Node;
 use crate::core::pod_spec;
 use crate::core::pod_warnings;
+use crate::declarative::immutable;
 use crate::definition::Definition;
 use crate::metadata;
 use crate::table::{AGE, NAME, TableColumn, column, words};
@@ -32,11 +33,7 @@ static TABLE: &[TableColumn] = &[NAME, column("Handler", "string", words(""), |o
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let root = Node::root(obj);
     root.required_name("handler", names::is_dns1123_label, errors);
-    for (resource, amount) in root.get("overhead").entries("podFixed") {
-        let at = Path::new("overhead").child("limits").key(resource);
-        pod_spec::container_resource_name(resource, &at, errors);
-        pod_spec::quantity_value(resource, &Node { value: amount.value, path: at }, errors);
-    }
+    pod_spec::overhead(&Node { value: &obj["overhead"]["podFixed"], path: Path::new("overhead") }, errors);
     let Some(scheduling) = root.given("scheduling") else { return };
     let selector = scheduling.get("nodeSelector");
     errors.extend(metadata::labels(selector.value, &selector.path));
@@ -53,6 +50,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
+    validate(new, errors);
     immutable(&Node::root(new), &Node::root(old), "handler", errors);
 }
 

@@ -1,10 +1,9 @@
 //! PodDisruptionBudget (v1 of policy).
 
-use crate::check::{Node, in_order, selector_in_order};
+use crate::check::Node;
 use crate::workload;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
-use trireme_machinery::go;
 
 use crate::cells;
 use crate::conditions;
@@ -72,17 +71,8 @@ fn or_not(budget: &Value, path: &str) -> Value {
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let spec = Node::of(obj, "spec");
     if spec.has("minAvailable") && spec.has("maxUnavailable") {
-        // Printed as the type within Kubernetes has it.
-        let json = |key: &str| go::json(spec.get(key).value);
-        let selector = spec.given("selector").map_or_else(|| "null".to_owned(), |s| selector_in_order(s.value));
-        let shown = in_order([
-            ("MinAvailable", json("minAvailable")),
-            ("Selector", selector),
-            ("MaxUnavailable", json("maxUnavailable")),
-            ("UnhealthyPodEvictionPolicy", json("unhealthyPodEvictionPolicy")),
-        ]);
         let why = "minAvailable and maxUnavailable cannot be both set";
-        errors.push(field::invalid(&spec.path, spec.value, why).showing(shown));
+        errors.push(field::invalid(&spec.path, spec.value, why));
     }
     for key in ["minAvailable", "maxUnavailable"] {
         if let Some(amount) = spec.given(key) {

@@ -5,7 +5,7 @@ use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
 use super::selector::selectors;
-use super::words::{at_most, configuration, fully_qualified, once, qualified, tolerations};
+use super::words::{at_most, configuration, fully_qualified, once, tolerations};
 use crate::check::Node;
 
 const MAX_REQUESTS: usize = 32;
@@ -92,10 +92,6 @@ fn devices(wanted: &Node<'_>, errors: &mut ErrorList) {
         _ => wanted.always_one_of("allocationMode", &MODES, errors),
     }
     tolerations(wanted, errors);
-    let requests = wanted.get("capacity").get("requests");
-    for (capacity, _) in wanted.get("capacity").entries("requests") {
-        qualified(capacity, &requests.path, errors);
-    }
 }
 
 /// The requests that something is about: each has to be one of the claim, or an alternative of one.

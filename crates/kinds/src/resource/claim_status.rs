@@ -2,13 +2,14 @@
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
-use trireme_machinery::{cidr, meta, names, tree};
+use trireme_machinery::{go, meta, names, tree};
 
 use super::words::{at_most, conditions, configuration, once, pool, raw_object, tolerations};
 use super::{claim, slice};
-use crate::check::{Node, alike};
+use crate::check::{Node, alike, in_order};
 use crate::core::pod_spec::node_selector;
 use crate::hooks::Context;
+use crate::ip;
 use crate::strategy::Strategy;
 
 const MAX_CONSUMERS: usize = 256;
@@ -93,7 +94,7 @@ fn allocation(allocation: &Node<'_>, asked: &Node<'_>, errors: &mut ErrorList) {
         }
     }
     if let Some(selector) = allocation.given("nodeSelector") {
-        node_selector(&selector, false, errors);
+        node_selector(&selector, true, errors);
     }
 }
 
@@ -102,8 +103,7 @@ fn identity(device: &Node<'_>, errors: &mut ErrorList) {
     pool(device.str("pool"), &device.path.child("pool"), errors);
     device.named("device", names::is_dns1123_label, errors);
     if device.has("shareID") && !is_uuid(device.str("shareID")) {
-        let why = "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase \
-                   hexadecimal characters";
+        let why = "must be a lowercase UUID in 8-4-4-4-12 format";
         device.invalid("shareID", why, errors);
     }
 }
@@ -116,7 +116,9 @@ fn device_status(device: &Node<'_>, allocated: &[String], errors: &mut ErrorList
     identity(device, errors);
     let id = id(device.value);
     if !allocated.contains(&id) {
-        errors.push(field::invalid(&device.path, &id, "must be an allocated device in the claim"));
+        let parts = [("Driver", "driver"), ("Pool", "pool"), ("Device", "device"), ("ShareID", "shareID")];
+        let shown = in_order(parts.map(|(name, key)| (name, go::json(&device.str(key).into()))));
+        errors.push(field::invalid(&device.path, &id, "must be an allocated device in the claim").showing(shown));
     }
     conditions(device, errors);
     if let Some(data) = device.given("data") {
@@ -133,7 +135,7 @@ fn device_status(device: &Node<'_>, allocated: &[String], errors: &mut ErrorList
 }
 
 fn is_interface_address(text: &str) -> Vec<String> {
-    match cidr::parse(text).map(|(address, bits)| format!("{address}/{bits}")) {
+    match ip::parse_range(text).map(|(address, bits)| format!("{address}/{bits}")) {
         Some(canonical) if canonical == text => Vec::new(),
         Some(canonical) => vec![format!("must be in canonical form ({canonical:?})")],
         None => vec!["must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)".to_owned()],

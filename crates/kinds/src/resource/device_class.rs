@@ -6,6 +6,7 @@ use trireme_machinery::field::ErrorList;
 use super::selector::selectors;
 use super::words::{at_most, configuration};
 use crate::check::Node;
+use crate::declarative::is_extended_resource;
 use crate::definition::Definition;
 use crate::rules::NameRule;
 use crate::table::NAME_AND_AGE;
@@ -23,10 +24,11 @@ pub(crate) fn definition() -> Definition {
 
 fn validate(class: &Value, errors: &mut ErrorList) {
     let spec = Node::of(class, "spec");
-    if at_most(&spec, "selectors", 32, errors) {
-        selectors(&spec, errors);
-    }
+    selectors(&spec, errors);
     if at_most(&spec, "config", 32, errors) {
         spec.list("config").iter().for_each(|config| configuration(config, errors));
+    }
+    if let Some(name) = spec.given("extendedResourceName") {
+        name.is_named(is_extended_resource, errors);
     }
 }

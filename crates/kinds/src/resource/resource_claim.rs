@@ -5,7 +5,8 @@ use trireme_machinery::meta;
 
 use super::claim;
 use crate::cells;
-use crate::check::{Node, immutable};
+use crate::check::Node;
+use crate::declarative::immutable;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 

@@ -8,7 +8,10 @@ use std::sync::{Arc, LazyLock};
 use trireme_cel::{Env, ObjectType, Sizes, Type};
 use trireme_machinery::field::{self, ErrorList};
 
+use super::words::at_most;
 use crate::check::Node;
+
+const MAX_SELECTORS: usize = 32;
 
 /// The longest expression, in bytes, and the dearest.
 const MAX_LENGTH: usize = 10 * 1024;
@@ -45,6 +48,9 @@ impl Sizes for Device {
 
 /// Of a list of selectors.
 pub(super) fn selectors(parent: &Node<'_>, errors: &mut ErrorList) {
+    if !at_most(parent, "selectors", MAX_SELECTORS, errors) {
+        return;
+    }
     for selector in parent.list("selectors") {
         let Some(cel) = selector.given("cel") else {
             selector.required_one_given("cel", errors);

@@ -6,11 +6,15 @@ use trireme_machinery::names;
 use super::words::{at_most, once, pool, qualified, taint};
 use crate::check::{Node, immutable};
 use crate::core::pod_spec::node_selector;
+use crate::declarative;
 
 const MAX_DEVICES: usize = 128;
 /// Of devices with taints or counters there may be fewer.
 const MAX_COMPLEX_DEVICES: usize = 64;
 const MAX_COUNTER_SETS: usize = 8;
+const MAX_CONSUMED_SETS: usize = 2;
+const MAX_COUNTERS: usize = 32;
+const MAX_VALUE: usize = 64;
 const MAX_TAINTS: usize = 16;
 const MAX_CONDITIONS: usize = 4;
 /// Attributes and capacities of a device together.
@@ -58,7 +62,7 @@ fn node_name(node: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn one_term(selector: &Node<'_>, errors: &mut ErrorList) {
-    node_selector(selector, false, errors);
+    node_selector(selector, true, errors);
     if selector.list("nodeSelectorTerms").len() != 1 {
         selector.invalid("nodeSelectorTerms", "must have exactly one node selector term", errors);
     }
@@ -107,24 +111,48 @@ fn device(device: &Node<'_>, chooses_nodes: bool, errors: &mut ErrorList) {
     }
     for (name, attribute) in &attributes {
         qualified(name, &device.path.child("attributes"), errors);
-        let said = attribute.value.as_object().map_or(0, serde_json::Map::len);
-        if said != 1 {
-            let shown = if said == 0 { "".into() } else { attribute.value.clone() };
-            errors.push(field::invalid(&attribute.path, &shown, "exactly one value must be specified"));
+        if attribute.given("version").is_some_and(|version| !is_semver(version.text())) {
+            attribute.invalid("version", "must be a string compatible with semver.org spec 2.0.0", errors);
         }
+        for key in ["string", "version"] {
+            attribute.max_bytes(key, MAX_VALUE, errors);
+        }
+        declarative::union(
+            attribute,
+            &["int", "bool", "string", "version", "ints", "bools", "strings", "versions"],
+            errors,
+        );
     }
     for (name, capacity) in &capacities {
         qualified(name, &device.path.child("capacity"), errors);
         if !device.flag("allowMultipleAllocations") {
             capacity.forbidden("requestPolicy", "allowMultipleAllocations must be true", errors);
+        } else {
+            super::request_policy::validate(capacity, errors);
         }
     }
     if at_most(device, "taints", MAX_TAINTS, errors) {
         device.list("taints").iter().for_each(|one| taint(one, errors));
     }
-    device.list("consumesCounters").iter().for_each(|set| counters(set, "counterSet", errors));
+    if at_most(device, "consumesCounters", MAX_CONSUMED_SETS, errors) {
+        let sets = device.list("consumesCounters");
+        sets.iter().for_each(|set| counters(set, "counterSet", errors));
+        once(&sets, |set| set.str("counterSet").to_owned(), errors);
+    }
     binding(device, errors);
     placement(device, chooses_nodes, errors);
+}
+
+/// `1.2.3`, maybe with `-pre.release` and `+build`.
+fn is_semver(text: &str) -> bool {
+    let (text, build) = text.split_once('+').unwrap_or((text, "0"));
+    let (release, pre) = text.split_once('-').unwrap_or((text, "0"));
+    let is_word = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+    let is_number = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
+    let is_padded = |part: &str| is_number(part) && part.len() > 1 && part.starts_with('0');
+    release.split('.').map(is_number).eq([true; 3])
+        && release.split('.').chain(pre.split('.')).all(|part| is_word(part) && !is_padded(part))
+        && build.split('.').all(is_word)
 }
 
 /// On which nodes a device is, where the slice leaves that to its devices.
@@ -144,7 +172,10 @@ fn placement(device: &Node<'_>, chooses: bool, errors: &mut ErrorList) {
         node_name(&name, errors);
     }
     if let Some(selector) = device.given("nodeSelector") {
-        one_term(&selector, errors);
+        node_selector(&selector, true, errors);
+    }
+    if device.value["allNodes"] == false {
+        device.invalid("allNodes", "must be either unset or set to true", errors);
     }
     let why = "exactly one of `nodeName`, `nodeSelector`, or `allNodes` is required when `perDeviceNodeSelection` is set to true \
                in the ResourceSlice spec";
@@ -157,7 +188,10 @@ fn placement(device: &Node<'_>, chooses: bool, errors: &mut ErrorList) {
 
 fn counters(set: &Node<'_>, name: &str, errors: &mut ErrorList) {
     set.required_name(name, names::is_dns1123_label, errors);
-    if set.required("counters", errors) {
+    let count = set.entries("counters").len();
+    if count > MAX_COUNTERS {
+        errors.push(field::too_many(&set.path.child("counters"), count, MAX_COUNTERS));
+    } else if set.required("counters", errors) {
         for (counter, _) in set.entries("counters") {
             let at = set.path.child("counters");
             errors.extend(names::is_dns1123_label(counter).into_iter().map(|why| field::invalid(&at, counter, why)));

@@ -7,6 +7,7 @@ use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
 use crate::check::{Node, csi_driver};
+use crate::declarative;
 
 const MAX_CONDITIONS: usize = 8;
 const MAX_POOL: usize = 253;
@@ -71,7 +72,7 @@ pub(super) fn configuration(config: &Node<'_>, errors: &mut ErrorList) {
     let Some(opaque) = config.given("opaque") else {
         return errors.push(field::required(&config.path.child("opaque"), ""));
     };
-    opaque.csi_driver("driver", errors);
+    declarative::driver(&opaque, "driver", errors);
     raw_object(&opaque.get("parameters"), errors);
 }
 

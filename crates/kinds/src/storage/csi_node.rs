@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use crate::cells;
 use crate::check::{IMMUTABLE, Node};
 use crate::definition::Definition;
+use crate::internal;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 use serde_json::Value;
@@ -79,7 +80,10 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     for driver in is.list("drivers") {
         let before = was.list("drivers").into_iter().find(|d| d.str("name") == driver.str("name"));
         if before.is_some_and(|before| but_count(&before) != but_count(&driver)) {
-            errors.push(field::invalid(&is.path.child("drivers"), driver.value, IMMUTABLE));
+            errors.push(
+                field::invalid(&is.path.child("drivers"), driver.value, IMMUTABLE)
+                    .showing(internal::shown("storage.v1.CSINodeDriver", &but_count(&driver))),
+            );
         }
     }
 }

@@ -28,6 +28,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
+    validate(new, errors);
     for key in ["nodeTopology", "storageClassName"] {
         immutable(&Node::root(new), &Node::root(old), key, errors);
     }

@@ -1,8 +1,9 @@
 //! StorageClass (v1 of storage.k8s.io).
 
 use crate::cells;
-use crate::check::{Node, immutable};
+use crate::check::Node;
 use crate::core::pod_warnings;
+use crate::declarative::immutable;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 use serde_json::Value;

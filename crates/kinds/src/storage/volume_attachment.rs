@@ -1,8 +1,9 @@
 //! VolumeAttachment (v1 of storage.k8s.io).
 
 use crate::cells;
-use crate::check::{Node, immutable};
+use crate::check::Node;
 use crate::core::pod_spec;
+use crate::declarative::{self, immutable};
 use crate::definition::Definition;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
@@ -43,7 +44,7 @@ static TABLE: &[TableColumn] = &[
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let spec = Node::of(obj, "spec");
-    spec.csi_driver("attacher", errors);
+    declarative::driver(&spec, "attacher", errors);
     let source = spec.get("source");
     const ONE: &str = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
     match (source.given("inlineVolumeSpec"), source.given("persistentVolumeName")) {
@@ -54,11 +55,28 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
                 errors.push(field::required(&name.path, "must specify non empty persistentVolumeName"));
             }
         }
-        (Some(volume), None) => pod_spec::persistent_sources(&volume, "", true, errors),
+        (Some(volume), None) => inline_volume(&volume, errors),
     }
     spec.named("nodeName", names::is_dns1123_subdomain, errors);
     if let Some(name) = source.given("persistentVolumeName") {
         name.is_named(names::is_dns1123_subdomain, errors);
+    }
+}
+
+/// A Pod's own volume, translated to CSI: it has nothing of what binds a PersistentVolume to a claim.
+fn inline_volume(volume: &Node<'_>, errors: &mut ErrorList) {
+    const INLINE: &str = "in the context of inline volumes";
+    for key in ["claimRef", "capacity", "nodeAffinity", "storageClassName"] {
+        volume.forbidden(key, &format!("may not be specified {INLINE}"), errors);
+    }
+    volume.required_as("csi", &format!("has to be specified {INLINE}"), errors);
+    pod_spec::access_modes(volume, "", errors);
+    if volume.str("persistentVolumeReclaimPolicy") != "Retain" {
+        volume.forbidden("persistentVolumeReclaimPolicy", &format!("may only be Retain {INLINE}"), errors);
+    }
+    pod_spec::persistent_sources(volume, "", false, errors);
+    if volume.str("volumeMode") != "Filesystem" {
+        volume.forbidden("volumeMode", &format!("may not specify volumeMode other than Filesystem {INLINE}"), errors);
     }
 }
 

@@ -2,6 +2,8 @@
 //! `validation.go` of each kind.
 
 mod certificates;
+mod custom;
+mod fields;
 mod objects;
 mod status;
 

@@ -138,3 +138,10 @@ fn clients_are_warned() {
         assert!(matches!(&warnings[..], [only] if only.starts_with(begin)), "{kind}: {warnings:?}");
     }
 }
+
+#[test]
+fn the_message_of_a_policy_asks_no_authorizer() {
+    let validation = json!({"expression": "false", "messageExpression": "authorizer.path('/a').check('get').reason()"});
+    create("ValidatingAdmissionPolicy", json!({"spec": {"validations": [validation]}}))
+        .refused("undeclared reference to 'authorizer'");
+}

@@ -10,10 +10,12 @@ use crate::go::quote_byte;
 
 /// More keys than this that stand twice are not told.
 const MAX_DUPLICATES: usize = 100;
+/// Nor are more told once their paths took so much work: a key may stand many times below a very long one.
+const MAX_SPELLED: usize = 1 << 20;
 
 /// Reads one JSON value.
 pub fn parse(body: &[u8]) -> Result<Parsed, Error> {
-    Parser { body, at: 0, stack: Vec::new(), duplicates: Vec::new(), too_deep: false }.run()
+    Parser { body, at: 0, stack: Vec::new(), duplicates: Vec::new(), spelled: 0, too_deep: false }.run()
 }
 
 /// What Go calls the type of a value in its errors.
@@ -39,6 +41,8 @@ struct Parser<'a> {
     at: usize,
     stack: Vec<Open>,
     duplicates: Vec<String>,
+    /// The work that the paths of duplicates took so far, in steps and bytes.
+    spelled: usize,
     too_deep: bool,
 }
 
@@ -322,6 +326,9 @@ impl Parser<'_> {
     }
 
     fn duplicate(&mut self, key: &str) {
+        if self.duplicates.len() >= MAX_DUPLICATES || self.spelled > MAX_SPELLED {
+            return;
+        }
         let mut path = String::new();
         for open in &self.stack {
             match open {
@@ -331,7 +338,8 @@ impl Parser<'_> {
         }
         push_key(&mut path, key);
         let complaint = format!("duplicate field \"{path}\"");
-        if self.duplicates.len() < MAX_DUPLICATES && !self.duplicates.contains(&complaint) {
+        self.spelled += self.stack.len() + path.len();
+        if !self.duplicates.contains(&complaint) {
             self.duplicates.push(complaint);
         }
     }

@@ -6,6 +6,9 @@ use serde_json::Value;
 
 use super::resolve::{self, Scalar};
 
+/// What would be indented further is written on one line: else a deep and wide value would be gigabytes of blanks.
+const MAX_INDENT: usize = 128;
+
 /// A value as a YAML document.
 pub fn write(value: &Value) -> String {
     let mut out = String::new();
@@ -19,6 +22,13 @@ pub fn write(value: &Value) -> String {
 /// Writes a value; `inline` when something (`key:` or `-`) stands before it on the line.
 fn node(out: &mut String, value: &Value, indent: usize, inline: bool) {
     match value {
+        _ if indent > MAX_INDENT => {
+            if !inline {
+                pad(out, indent);
+            }
+            flow(out, value);
+            out.push('\n');
+        }
         Value::Object(map) if !map.is_empty() => {
             for (i, (key, value)) in map.iter().enumerate() {
                 if i > 0 || !inline {
@@ -61,6 +71,31 @@ fn entry(out: &mut String, value: &Value, indent: usize) {
             out.push_str(&scalar(other, indent));
             out.push('\n');
         }
+    }
+}
+
+/// Writes a value in flow style.
+fn flow(out: &mut String, value: &Value) {
+    let separator = |index: usize| if index > 0 { ", " } else { "" };
+    match value {
+        Value::Object(map) => {
+            out.push('{');
+            for (index, (key, value)) in map.iter().enumerate() {
+                out.extend([separator(index), &double_quoted(key), ": "]);
+                flow(out, value);
+            }
+            out.push('}');
+        }
+        Value::Array(list) => {
+            out.push('[');
+            for (index, item) in list.iter().enumerate() {
+                out.push_str(separator(index));
+                flow(out, item);
+            }
+            out.push(']');
+        }
+        Value::String(string) => out.push_str(&double_quoted(string)),
+        other => out.push_str(&other.to_string()),
     }
 }
 

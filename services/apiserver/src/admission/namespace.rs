@@ -187,4 +187,16 @@ mod tests {
         map().mutate(&NamespaceAutoProvision::new(over(&behind))).await.unwrap();
         assert!(behind.made().is_empty());
     }
+
+    /// Upstream's `accessReviewResources` has a group too.
+    #[tokio::test]
+    async fn only_a_real_access_review_needs_no_namespace() {
+        let plugin = NamespaceLifecycle::new(over(&Behind::seen(Vec::new())));
+        let review =
+            Registry::builtin().by_resource("authorization.k8s.io", "v1", "localsubjectaccessreviews").unwrap();
+        let mut namesake = Kind::clone(&review);
+        namesake.group = "example.com".to_owned();
+        Write::of(review, json!({})).mutate(&plugin).await.unwrap();
+        assert_eq!(Write::of(Arc::new(namesake), json!({})).mutate(&plugin).await.unwrap_err().code, 404);
+    }
 }

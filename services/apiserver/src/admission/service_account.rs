@@ -231,7 +231,10 @@ fn limit_secrets(account: &Value, spec: &Value, lists: &[&'static str]) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use trireme_kinds::Registry;
+
     use super::*;
+    use crate::admission::testing::{Behind, Write};
 
     #[test]
     fn the_token_is_mounted_once() {
@@ -251,5 +254,23 @@ mod tests {
         let spec = json!({"containers": [{"name": "c", "envFrom": [{"secretRef": {"name": "bad"}}]}]});
         let why = limit_secrets(&account, &spec, &["initContainers", "containers"]).unwrap_err();
         assert!(why.starts_with("container c with envFrom referencing secret.secretName=\"bad\""), "{why}");
+    }
+
+    /// Upstream's `Admit` ends in `Validate`, so no webhook is asked about such a Pod.
+    #[tokio::test]
+    async fn forbidden_secrets_are_refused_while_mutating() {
+        let metadata = json!({"name": DEFAULT, "namespace": "new", "annotations": {ENFORCE_SECRETS: "true"}});
+        let objects = Behind::seen(vec![json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata})]);
+        let plugin =
+            ServiceAccount::new(objects, Registry::builtin().by_resource("", "v1", "serviceaccounts").unwrap());
+        let spec = json!({"containers": [{"name": "c"}], "volumes": [{"name": "v", "secret": {"secretName": "s"}}]});
+        for (annotations, why) in [
+            (json!({}), "service account default does not reference that secret"),
+            (json!({"kubernetes.io/config.mirror": "m"}), "a mirror pod may not reference secrets"),
+        ] {
+            let pod = json!({"metadata": {"name": "p", "annotations": annotations}, "spec": spec});
+            let refused = Write::create("", "pods", pod).mutate(&plugin).await.unwrap_err();
+            assert!(refused.message.ends_with(why), "{}", refused.message);
+        }
     }
 }

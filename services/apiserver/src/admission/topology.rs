@@ -56,3 +56,29 @@ impl Plugin for PodTopologyLabels {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use trireme_kinds::Registry;
+
+    use super::*;
+    use crate::admission::testing::{Behind, Write};
+
+    /// Upstream's plugin passes over the old resource `bindings`.
+    #[tokio::test]
+    async fn pods_and_their_binding_subresource_get_the_zone() {
+        let metadata = json!({"name": "n", "labels": {"topology.kubernetes.io/zone": "z", "other": "o"}});
+        let objects = Behind::seen(vec![json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata})]);
+        let plugin = PodTopologyLabels::new(objects, Registry::builtin().by_resource("", "v1", "nodes").unwrap());
+        let (binding, zone) =
+            (json!({"target": {"kind": "Node", "name": "n"}}), json!({"topology.kubernetes.io/zone": "z"}));
+        for (write, labels) in [
+            (Write::create("", "pods", json!({"spec": {"nodeName": "n"}})), zone.clone()),
+            (Write::create("", "pods", binding.clone()).sub("binding"), zone),
+            (Write::create("", "bindings", binding), json!(null)),
+        ] {
+            assert_eq!(write.mutate(&plugin).await.unwrap()["metadata"]["labels"], labels);
+        }
+    }
+}

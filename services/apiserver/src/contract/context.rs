@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::record::{Ending, Level, Terms};
 use super::trace::Trace;
+use super::warnings::Warnings;
 use super::{RequestInfo, UserInfo};
 
 /// What a request may take when it does not say (upstream's `--request-timeout`).
@@ -56,7 +57,7 @@ pub struct Context {
     sent: Mutex<Option<Value>>,
     empties: Mutex<Empties>,
     wording: Mutex<Option<String>>,
-    warnings: Mutex<Vec<String>>,
+    warnings: Mutex<Warnings>,
     annotations: Mutex<Vec<(String, String)>>,
     /// Records the request if it ends without an answer.
     ending: Mutex<Option<Ending>>,
@@ -196,16 +197,12 @@ impl Context {
 
     /// Adds a warning to the answer, once.
     pub(crate) fn warn(&self, text: impl Into<String>) {
-        let text = text.into();
-        let mut warnings = self.warnings.lock();
-        if !text.is_empty() && !warnings.contains(&text) {
-            warnings.push(text);
-        }
+        self.warnings.lock().add(text.into());
     }
 
     /// The warnings so far.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.warnings.lock().clone()
+        self.warnings.lock().texts()
     }
 
     /// Adds an annotation to the request's audit event; the first of a key stays.

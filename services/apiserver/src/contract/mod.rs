@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`request`], [`info`] | a request as a door hands it in, and what its path says |
 //! | [`credentials`], [`user`] | what a request shows of who asks, and who that is |
-//! | [`context`], [`trace`], [`record`] | what belongs to a request from the door to the audit |
+//! | [`context`], [`trace`], [`record`], [`warnings`] | what belongs to a request from the door to the audit |
 //! | [`stored`] | an object as the watch cache keeps it |
 //! | [`objects`] | who reads objects, who writes them, and what goes along |
 //! | [`derived`] | what is made of many objects |
@@ -22,6 +22,7 @@ pub(crate) mod request;
 pub(crate) mod stored;
 pub(crate) mod trace;
 pub(crate) mod user;
+mod warnings;
 
 pub use context::Context;
 pub(crate) use credentials::{Authenticated, Credentials};

@@ -9,7 +9,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{Error, go, tree};
 
 use super::options::{Validation, WriteOptions, media_type};
-use super::{text, wording};
+use super::{extent, text, wording};
 use crate::contract::{Context, Request};
 
 /// What a body of an object may come as.
@@ -33,6 +33,7 @@ pub(crate) fn object(
     let parsed = parse(kind, request)?;
     check_type(kind, &parsed.value, &request.body)?;
     let Parsed { mut value, duplicates, too_deep } = parsed;
+    extent::check_paths(&value, None)?;
     if request.info.verb == "update" {
         keep_reset(kind, &mut value);
     }
@@ -87,16 +88,8 @@ pub(crate) fn too_deep() -> Status {
 /// Whether something of a body was cut off that decoding kept: only where fields are free does anything nest so deep, and
 /// there it would be lost.
 pub(crate) fn is_cut_off(value: &Value) -> bool {
-    fn reaches(value: &Value, depth: usize) -> bool {
-        depth == 0
-            || match value {
-                Value::Array(list) => list.iter().any(|item| reaches(item, depth - 1)),
-                Value::Object(map) => map.values().any(|item| reaches(item, depth - 1)),
-                _ => false,
-            }
-    }
     // The null that stands for what was cut off may have been dropped, and the map around it then too.
-    reaches(value, codec::KEPT_DEPTH - 2)
+    extent::reaches(value, codec::KEPT_DEPTH - 2)
 }
 
 /// Decodes an object of the right type, and tells of the fields that were dropped. No defaults.

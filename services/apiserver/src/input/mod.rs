@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`options`] | the options of the verbs, out of the query |
 //! | [`decode`] | a body as an object |
+//! | [`extent`] | whether an object is too deep and wide to be judged |
 //! | [`delete_body`] | the options in the body of a delete |
 //! | [`bodies`] | which kinds come as bodies alone |
 //! | [`text`], [`wording`] | what is said of a body that its object does not tell: the order of its keys, and its blanks |
@@ -11,6 +12,7 @@
 pub(crate) mod bodies;
 pub(crate) mod decode;
 pub(crate) mod delete_body;
+pub(crate) mod extent;
 pub(crate) mod options;
 pub(crate) mod text;
 pub(crate) mod wording;

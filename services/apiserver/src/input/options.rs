@@ -282,8 +282,8 @@ impl DeleteOptions {
         let options = Self {
             dry_run: request.params("dryRun").any(|value| value == "All"),
             grace: integer(request, "gracePeriodSeconds")?,
-            uid: request.param("preconditions.uid").map(str::to_owned),
-            resource_version: request.param("preconditions.resourceVersion").map(str::to_owned),
+            uid: request.param("uid").map(str::to_owned),
+            resource_version: request.param("resourceVersion").map(str::to_owned),
             orphan_dependents: orphan,
             propagation: policy.and_then(Propagation::parse),
         };

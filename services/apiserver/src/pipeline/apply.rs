@@ -14,8 +14,8 @@ use super::engine::{Engine, Target};
 use super::ownership::FieldManager;
 use super::update::Change;
 use crate::contract::{Context, Request};
-use crate::input::decode;
 use crate::input::options::{Validation, WriteOptions};
+use crate::input::{decode, extent};
 
 /// What its body comes as.
 pub(crate) const FORM: &str = "application/apply-patch+yaml";
@@ -48,6 +48,7 @@ impl<'a> Configuration<'a> {
         if parsed.too_deep {
             return Err(decode::too_deep());
         }
+        extent::check_paths(&parsed.value, None)?;
         let subresource = &request.info.subresource;
         Ok(Self { engine, context, target, subresource, wanted: parsed.value, duplicates: parsed.duplicates, options })
     }

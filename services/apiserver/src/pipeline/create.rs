@@ -42,6 +42,7 @@ impl Engine {
             options: options.object("CreateOptions"),
             dry_run: options.dry_run,
             admit,
+            sheds_managers: !options.owned,
             sent: Default::default(),
         };
         let may_be_tried_again = meta::name(&object).is_empty() || self.companions_for(&target.kind)?.is_some();

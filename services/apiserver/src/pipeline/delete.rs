@@ -50,6 +50,7 @@ impl Engine {
             options: options.object(),
             dry_run: options.dry_run,
             admit,
+            sheds_managers: false,
             sent: Default::default(),
         };
         let key = self.key(&target.kind, &target.namespace, &target.name);

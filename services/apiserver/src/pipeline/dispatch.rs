@@ -15,7 +15,7 @@ use super::delete::{self, Deleted};
 use super::engine::{Engine, Target, method_not_allowed};
 use super::grace;
 use super::mutation::{self, Admit};
-use super::patch::Patch;
+use super::patch::{self, Patch};
 use super::scale::{self, SCALE};
 use super::update::{Change, Put, Updated, check_place};
 use super::{Answer, ObjectAnswer, ObjectBody};
@@ -110,6 +110,9 @@ impl Engine {
     }
 
     async fn get(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
+        if options::flag(request, "export") == Some(true) {
+            return Err(Status::bad_request("the export parameter, deprecated since v1.14, is no longer supported"));
+        }
         let revision = options::revision(request.param("resourceVersion").unwrap_or_default())?;
         let stored = self.get_object(context, target, revision).await?;
         if request.info.subresource == SCALE {
@@ -148,6 +151,7 @@ impl Engine {
                 let options = configuration.options.clone();
                 (Box::new(configuration), options)
             } else {
+                patch::check_form(&target.kind, request)?;
                 let patch = Patch::read(context, &sent.kind, request)?;
                 let options = patch.options.clone();
                 (Box::new(patch), options)

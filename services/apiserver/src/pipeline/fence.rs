@@ -114,7 +114,7 @@ mod tests {
     fn a_uid_that_is_new_is_no_place() {
         let kind = |plural| Registry::builtin().by_resource("", "v1", plural).unwrap();
         let at = |kind: &Arc<Kind>, object: &Value| {
-            place(&Write { kind, key: "", old: None, new: Some(object), companions: Vec::new() }).to_owned()
+            place(&Write { kind, key: "", old: None, new: Some(object), companions: &[] }).to_owned()
         };
         let object = json!({"metadata": {"name": "a", "uid": "u"}});
         assert_eq!(at(&kind("nodes"), &object), "");

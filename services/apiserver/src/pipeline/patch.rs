@@ -15,9 +15,9 @@ use trireme_machinery::status::{Details, Reason, Status};
 use super::apply;
 use super::update::Change;
 use crate::contract::{Context, Request};
-use crate::input::decode;
 use crate::input::options::{Validation, WriteOptions, media_type};
 use crate::input::text::{self, Text};
+use crate::input::{decode, extent};
 
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 /// What the bodies of patches come as.
@@ -55,10 +55,6 @@ impl<'a> Patch<'a> {
         let form = media_type(&request.content_type);
         if !ACCEPTED.contains(&form) {
             return Err(unknown_form());
-        }
-        if kind.custom.is_some() && form == STRATEGIC {
-            // Its schema has no merge keys.
-            return Err(Status::unsupported_media_type(ACCEPTED.into_iter().filter(|form| *form != STRATEGIC)));
         }
         let options = WriteOptions::read(request, "PatchOptions")?;
         if !ACCEPTED[..3].contains(&form) {
@@ -102,6 +98,7 @@ impl<'a> Patch<'a> {
     /// The patched object, decoded and defaulted.
     fn applied(&self, old: &Value) -> Result<Value, Status> {
         let mut patched = self.patched(old)?;
+        extent::check_paths(&patched, Some(old))?;
         if matches!(self.form, Form::Strategic) {
             // Such a patch is made on the object's fields, of which its kind is none.
             trireme_machinery::meta::set_gvk(&mut patched, &self.kind.gvk());
@@ -161,7 +158,7 @@ impl<'a> Patch<'a> {
     fn shown(&self, old: &Value) -> Option<Text> {
         let patch = Text::read(&self.text)?;
         let old = Text::of(old, &self.kind.schema, Some(self.kind.ty));
-        Some(if matches!(self.form, Form::Merge) { old.merged(patch) } else { old.patched(&patch) })
+        if matches!(self.form, Form::Merge) { Some(old.merged(patch)) } else { old.patched(&patch) }
     }
 
     /// Unknown fields in the order in which upstream tells them.
@@ -181,6 +178,15 @@ impl<'a> Patch<'a> {
             },
         }
     }
+}
+
+/// A custom resource has no merge keys, so neither it nor its subresources take a strategic merge patch.
+pub(super) fn check_form(kind: &Kind, request: &Request) -> Result<(), Status> {
+    let accepted = ACCEPTED.into_iter().filter(|form| *form != STRATEGIC);
+    if kind.custom.is_none() || accepted.clone().any(|form| form == media_type(&request.content_type)) {
+        return Ok(());
+    }
+    Err(Status::unsupported_media_type(accepted))
 }
 
 /// 415, as upstream's router says it, which knows the forms of patches before anybody reads one.

@@ -32,7 +32,7 @@ pub(crate) struct Write<'a> {
     /// The object to be, in the version that is stored; None deletes.
     pub(crate) new: Option<&'a Value>,
     /// What goes along.
-    pub(crate) companions: Vec<Companion>,
+    pub(crate) companions: &'a [Companion],
 }
 
 /// What became of it.
@@ -106,7 +106,7 @@ impl Engine {
         let lease = if write.new.is_some() { self.lease(context, write.kind).await? } else { 0 };
         let change = Change { key: write.key.to_owned(), expected: Some(expected), value, lease, cause };
         let mut transaction = Transaction::of(change);
-        for companion in &write.companions {
+        for companion in write.companions {
             transaction.changes.push(self.companion(context, companion, cause.as_ref())?);
         }
         if let Some(fence) = &context.fence {
@@ -247,7 +247,7 @@ mod tests {
         let codec = Codec::new(kind.clone());
         let pod = |uid: &str, node: &str| json!({"metadata": {"name": "p", "uid": uid}, "spec": {"nodeName": node}});
         let (key, new) = ("/registry/pods/a/p", pod("u1", ""));
-        let write = Write { kind: &kind, key, old: None, new: Some(&new), companions: Vec::new() };
+        let write = Write { kind: &kind, key, old: None, new: Some(&new), companions: &[] };
         let bound = codec.make(key, &pod("u1", "n1"), 9, None);
         let other = codec.make(key, &pod("u2", "n1"), 9, None);
         assert_eq!(own_creation(&write, Some(&bound)), Some(&new));

@@ -208,6 +208,9 @@ impl Engine {
     ) -> Result<ListAnswer, Status> {
         if !options.continue_token.is_empty() {
             let token = Token::read(&options.continue_token)?;
+            if options.revision.is_some_and(|revision| revision > 0) {
+                return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
+            }
             let limit = options.limit;
             return match token.revision {
                 // The rest, as it is now: the answer to a token that was too old.
@@ -403,6 +406,8 @@ impl Token {
                 "continue key is not valid: encoded start key empty (version meta.k8s.io/v1)".to_owned(),
             ));
         }
+        // kube-apiserver's cache writes a slash in front, its storage none.
+        let start = start.strip_prefix('/').unwrap_or(start);
         if start.contains("/../") || start.starts_with("../") || start.starts_with('/') {
             return Err(refuse(format!("continue key is not valid: {start}")));
         }
@@ -434,6 +439,8 @@ mod tests {
         let token = Token { revision: 7, start: "a/b\0".to_owned() };
         let read = Token::read(&token.write()).unwrap();
         assert_eq!((read.revision, read.start.as_str()), (7, "a/b\0"));
+        let of_cache = BASE64.encode(r#"{"v":"meta.k8s.io/v1","rv":223,"start":"/a\u0000"}"#);
+        assert_eq!(Token::read(&of_cache).unwrap().start, "a\0");
         let refusal = Token::read("garbage").err().unwrap();
         assert_eq!(
             refusal.message,

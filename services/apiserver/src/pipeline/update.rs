@@ -130,6 +130,7 @@ impl Engine {
             options: options.object("UpdateOptions"),
             dry_run: options.dry_run,
             admit,
+            sheds_managers: !options.owned,
             sent: Default::default(),
         }
     }
@@ -281,7 +282,7 @@ fn check_version(target: &Target, new: &mut Value, stored: &Stored) -> Result<()
     Err(Status::conflict(&target.resource(), &target.name, MODIFIED))
 }
 
-/// An update neither sets nor clears what the API server keeps.
+/// An update does not clear what the API server keeps. Where it would begin a deletion, validation refuses it.
 fn keep_system_fields(new: &mut Value, old: &Value) {
     let Some(metadata) = new.get_mut("metadata").and_then(Value::as_object_mut) else { return };
     let before =
@@ -292,20 +293,13 @@ fn keep_system_fields(new: &mut Value, old: &Value) {
     {
         metadata.insert("uid".to_owned(), uid.clone());
     }
-    if let Some(created) = before("creationTimestamp") {
-        metadata.insert("creationTimestamp".to_owned(), created.clone());
+    for key in ["creationTimestamp", "deletionTimestamp"] {
+        metadata.extend(before(key).map(|time| (key.to_owned(), time.clone())));
     }
-    match before("deletionTimestamp") {
-        Some(deleted) => _ = metadata.insert("deletionTimestamp".to_owned(), deleted.clone()),
-        None => _ = metadata.remove("deletionTimestamp"),
-    }
-    match before("deletionGracePeriodSeconds") {
-        Some(grace) => {
-            if metadata.get("deletionGracePeriodSeconds").is_none_or(Value::is_null) {
-                metadata.insert("deletionGracePeriodSeconds".to_owned(), grace.clone());
-            }
-        }
-        None => _ = metadata.remove("deletionGracePeriodSeconds"),
+    if metadata.get("deletionGracePeriodSeconds").is_none_or(Value::is_null)
+        && let Some(grace) = before("deletionGracePeriodSeconds")
+    {
+        metadata.insert("deletionGracePeriodSeconds".to_owned(), grace.clone());
     }
 }
 

@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::Value;
 use tracing::Instrument as _;
 use trireme_machinery::field::ErrorList;
-use trireme_machinery::meta;
 use trireme_machinery::status::Status;
+use trireme_machinery::{meta, tree};
 
 use super::engine::{Engine, Target};
 use super::mutation::{self, Admit};
@@ -27,6 +27,7 @@ use super::update;
 use crate::admission::{Attributes, Operation, Reinvocation, Versions};
 use crate::auth::{devices, escalation};
 use crate::contract::{Companion, Context, Stored};
+use crate::error::TOO_LARGE;
 use crate::input::options::WriteOptions;
 
 /// One write, with what all its tries share.
@@ -40,6 +41,9 @@ pub(super) struct Writing<'a> {
     pub(super) options: Value,
     pub(super) dry_run: bool,
     pub(super) admit: Admit,
+    /// Whether an object that is too large for the store is written without its `managedFields`, as upstream does for all but
+    /// an apply and a delete.
+    pub(super) sheds_managers: bool,
     /// Whether a try has reached the store. What fails then may be written, and must not be done twice.
     pub(super) sent: AtomicBool,
 }
@@ -115,7 +119,10 @@ impl Writing<'_> {
         let before = old.map(|(_, before)| before);
         let companions = self.companions(object, before).await?;
         match before {
-            None => mutation::with_kind_context(context, |hooks| kind.prepare_create(object, hooks)),
+            None => {
+                kind.hooks.warnings_before_create(object).into_iter().for_each(|warning| context.warn(warning));
+                mutation::with_kind_context(context, |hooks| kind.prepare_create(object, hooks));
+            }
             Some(before) => update::prepare(context, kind, self.subresource, object, before),
         }
         let guard = devices::Guard { context, authorizer: &self.engine.parts()?.authorizer, objects: self.engine };
@@ -128,6 +135,8 @@ impl Writing<'_> {
         if self.subresource.is_empty() {
             let warnings = mutation::with_kind_context(context, |hooks| kind.warnings(object, before, hooks));
             warnings.into_iter().for_each(|warning| context.warn(warning));
+        } else if let Some(strategy) = kind.strategies.get(self.subresource) {
+            strategy.warnings(object).into_iter().for_each(|warning| context.warn(warning));
         }
         if before.is_none() && self.admit == Admit::Yes {
             self.engine.may_create(context).await?;
@@ -202,15 +211,22 @@ impl Writing<'_> {
     ) -> Result<Committed, Status> {
         let (engine, kind) = (self.engine, &self.target.kind);
         let stored_kind = engine.codec(kind)?.kind.clone();
-        let new = match new {
+        let mut new = match new {
             Some(new) => Some(engine.to_stored(kind, &stored_kind, new).await?),
             None => None,
         };
         let before = old.map(|(stored, before)| mutation::as_stored(kind, &stored_kind, stored, before));
         let old = old.map(|(stored, _)| stored).zip(before.as_deref());
-        let write = Write { kind: &stored_kind, key, old, new: new.as_ref(), companions };
         self.sent.store(true, Ordering::Relaxed);
-        engine.commit(self.context, write).await
+        loop {
+            let write = Write { kind: &stored_kind, key, old, new: new.as_ref(), companions: &companions };
+            match engine.commit(self.context, write).await {
+                Err(refusal) if self.sheds_managers && refusal.message == TOO_LARGE => {
+                    new.as_mut().and_then(|new| tree::remove(new, &["metadata", "managedFields"])).ok_or(refusal)?;
+                }
+                outcome => return outcome,
+            }
+        }
     }
 
     /// The same for an object that is there: another version of it may have come between.

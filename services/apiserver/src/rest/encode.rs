@@ -11,8 +11,12 @@ use trireme_machinery::codec::deep;
 use super::accept::{Form, Format, Shape};
 use super::protobuf;
 use crate::contract::Stored;
+use crate::input::extent;
 use crate::pipeline::{ListAnswer, ObjectAnswer, ObjectBody, answer};
 use crate::tables::{self, IncludeObject};
+
+/// What nests so deep is not indented: if it is wide too, that would be gigabytes of blanks.
+const PRETTY_DEPTH: usize = 64;
 
 /// What an answer's form needs beside the objects.
 #[derive(Debug, Clone)]
@@ -125,6 +129,9 @@ pub(crate) fn value(value: &Value, form: &Form) -> Vec<u8> {
 
 /// For people: with line breaks, and with what an object is before what it says.
 fn pretty(value: &Value) -> String {
+    if extent::reaches(value, PRETTY_DEPTH) {
+        return value.to_string();
+    }
     let lines = |value: &Value| serde_json::to_string_pretty(value).unwrap_or_default();
     let Value::Object(map) = value else { return lines(value) };
     const FIRST: [&str; 3] = ["kind", "apiVersion", "metadata"];
@@ -138,8 +145,8 @@ fn pretty(value: &Value) -> String {
 }
 
 /// The object of a watch event.
-pub(super) fn event_object(kind: &Arc<Kind>, stored: &Arc<Stored>, style: &Style, first: bool) -> Vec<u8> {
-    let answer = ObjectAnswer { code: 200, kind: Some(kind.clone()), object: body_of(kind, stored) };
+pub(super) fn event_object(kind: &Arc<Kind>, body: ObjectBody, style: &Style, first: bool) -> Vec<u8> {
+    let answer = ObjectAnswer { code: 200, kind: Some(kind.clone()), object: body };
     match style.form.shape {
         Shape::Table(version) => {
             let mut table = table(kind, &answer.object, version, style);

@@ -1,18 +1,21 @@
 //! Watches over HTTP: one JSON document a line, or one message of protobuf after the other.
 
+use std::mem;
+
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use async_stream::stream;
 use bytes::Bytes;
 use futures::Stream;
-use serde_json::{Value, json};
+use serde_json::json;
+use trireme_kinds::Kind;
 use trireme_machinery::schema::zero;
 
-use super::accept::{Format, Shape};
+use super::accept::Format;
 use super::encode::{self, Style};
 use super::{protobuf, shared};
 use crate::cache::Change;
 use crate::contract::Context;
-use crate::pipeline::{WatchItem, Watcher};
+use crate::pipeline::{ObjectBody, WatchItem, Watcher};
 
 /// Lines that are ready at once are sent together, up to this.
 const CHUNK: usize = 64 << 10;
@@ -83,11 +86,13 @@ fn event(watcher: &Watcher, item: &WatchItem, style: &Style, first: &mut bool, o
                 Change::Modified => "MODIFIED",
                 Change::Deleted => "DELETED",
             };
-            let object = encode::event_object(&watcher.kind, stored, style, *first);
-            *first = false;
-            (name, object)
+            let object = encode::body_of(&watcher.kind, stored);
+            (name, encode::event_object(&watcher.kind, object, style, mem::take(first)))
         }
-        WatchItem::Bookmark(revision, initial) => ("BOOKMARK", bookmark(watcher, *revision, *initial, style)),
+        WatchItem::Bookmark(revision, initial) => {
+            let object = bookmark(&watcher.kind, *revision, *initial);
+            ("BOOKMARK", encode::event_object(&watcher.kind, object, style, mem::take(first)))
+        }
         WatchItem::Error(status) => {
             ("ERROR", encode::event_value(&serde_json::to_value(status).unwrap_or_default(), style))
         }
@@ -104,30 +109,14 @@ fn event(watcher: &Watcher, item: &WatchItem, style: &Style, first: &mut bool, o
     out.extend_from_slice(b"}\n");
 }
 
-fn bookmark(watcher: &Watcher, revision: i64, initial: bool, style: &Style) -> Vec<u8> {
-    let mut metadata = json!({"resourceVersion": revision.to_string()});
+/// An empty object at a revision. In a Table it is a row like any other, by which clients see the end of the initial events.
+fn bookmark(kind: &Kind, revision: i64, initial: bool) -> ObjectBody {
+    let mut object = zero::zero(&kind.schema, kind.ty);
+    object["kind"] = json!(kind.kind);
+    object["apiVersion"] = json!(kind.api_version());
+    object["metadata"] = json!({"resourceVersion": revision.to_string()});
     if initial {
-        metadata["annotations"] = json!({"k8s.io/initial-events-end": "true"});
+        object["metadata"]["annotations"] = json!({"k8s.io/initial-events-end": "true"});
     }
-    let kind = &watcher.kind;
-    let object: Value = match style.form.shape {
-        Shape::Metadata(version) => {
-            json!({"kind": "PartialObjectMetadata", "apiVersion": format!("meta.k8s.io/{version}"), "metadata": metadata})
-        }
-        Shape::Table(version) => json!({
-            "kind": "Table",
-            "apiVersion": format!("meta.k8s.io/{version}"),
-            "metadata": {"resourceVersion": revision.to_string()},
-            "columnDefinitions": null,
-            "rows": [],
-        }),
-        Shape::Object | Shape::MetadataList(_) => {
-            let mut object = zero::zero(&kind.schema, kind.ty);
-            object["kind"] = json!(kind.kind);
-            object["apiVersion"] = json!(kind.api_version());
-            object["metadata"] = metadata;
-            object
-        }
-    };
-    encode::event_value(&object, style)
+    ObjectBody::Value(object)
 }

@@ -16,14 +16,11 @@ pub(crate) fn from_store(cause: &store::Cause) -> Option<Cause> {
     (!read.is_empty()).then_some(read)
 }
 
-/// As the store takes it; None where there is nothing to keep.
-pub(crate) fn to_store(cause: Option<&Cause>, fence: Option<&resources::Fence>) -> Option<store::Cause> {
-    if cause.is_none() && fence.is_none() {
-        return None;
-    }
+/// As the store takes it. A write without a trace has its time, `now`, all the same: by that its writer knows it again.
+pub(crate) fn to_store(cause: Option<Cause>, fence: Option<&resources::Fence>, now: i64) -> store::Cause {
     let text = |parent: Option<TraceParent>| parent.map(|p| p.to_string()).unwrap_or_default();
-    let cause = cause.copied().unwrap_or_default();
-    Some(store::Cause {
+    let cause = cause.unwrap_or(Cause { cause_time: now, ..Cause::default() });
+    store::Cause {
         cause: text(cause.cause),
         intent: text(cause.intent),
         cause_unix_nanos: cause.cause_time,
@@ -36,7 +33,7 @@ pub(crate) fn to_store(cause: Option<&Cause>, fence: Option<&resources::Fence>) 
             epoch: fence.epoch,
             claim: fence.claim.clone(),
         }),
-    })
+    }
 }
 
 /// As the gRPC door hands it on.

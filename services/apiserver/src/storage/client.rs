@@ -23,7 +23,7 @@ use trireme_telemetry::Hop;
 use trireme_telemetry::grpc::{ClientTrace, ClientTraceService};
 
 use crate::config::Config;
-use crate::error::Error;
+use crate::error::{Error, TOO_LARGE};
 
 /// How long one member may keep a call before another one is asked.
 const ATTEMPT: Duration = Duration::from_secs(5);
@@ -288,6 +288,8 @@ fn refusal(status: tonic::Status) -> Error {
         Error::Future
     } else if message.contains("space exceeded") {
         Error::NoSpace
+    } else if message == TOO_LARGE || message.contains("message larger than max") {
+        Error::TooLarge
     } else {
         Error::Refused(Box::new(status))
     }

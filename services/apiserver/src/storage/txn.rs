@@ -8,6 +8,7 @@ use trireme_proto::etcdserverpb::response_op::Response as OpResponse;
 use trireme_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use trireme_proto::mvccpb::KeyValue;
 use trireme_proto::resources::v1::Fence;
+use trireme_proto::store::v1 as store;
 use trireme_telemetry::Cause;
 
 use super::{Client, causes};
@@ -37,6 +38,8 @@ pub(crate) struct Transaction {
     pub(crate) fence: Option<Fence>,
     /// The key of the claim's record.
     pub(crate) fence_key: String,
+    /// When it was made, in Unix nanoseconds.
+    time: i64,
 }
 
 /// How it went.
@@ -63,10 +66,11 @@ pub(crate) enum Outcome {
 impl Transaction {
     /// A transaction of one change.
     pub(crate) fn of(change: Change) -> Self {
-        Self { changes: vec![change], ..Self::default() }
+        let time = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX);
+        Self { changes: vec![change], time, ..Self::default() }
     }
 
-    /// Carries it out, once: when an attempt ended without an answer and the next one finds our own values in place,
+    /// Carries it out, once: when an attempt ended without an answer and the next one finds our own version in place,
     /// that is our write.
     pub(crate) async fn run(&self, client: &Client, deadline: Instant) -> Result<Outcome, Error> {
         let request = self.request();
@@ -118,13 +122,13 @@ impl Transaction {
         self.changes.iter().enumerate().filter(|(_, change)| change.expected.is_some())
     }
 
-    /// The revision of our own write, if the compared keys are what we wanted to make of them. Values hold a uid and a
-    /// time of ours or a version that moved on from the expected one, so that they are not another writer's.
+    /// The revision of our own create or delete, if the compared keys are what we wanted to make of them. What is created holds
+    /// a uid of ours, so that it is not another writer's.
     fn already_done(&self, current: &[Option<KeyValue>], now: i64) -> Option<i64> {
         let mut revision = None;
         for ((_, change), current) in self.compared().zip(current) {
             match (&change.value, current) {
-                (Some(wanted), Some(kv)) if *wanted == kv.value && Some(kv.mod_revision) != change.expected => {
+                (Some(wanted), Some(kv)) if change.expected == Some(0) && *wanted == kv.value => {
                     revision = Some(kv.mod_revision);
                 }
                 (None, None) if change.expected != Some(0) => revision = revision.or(Some(now)),
@@ -134,8 +138,11 @@ impl Transaction {
         revision
     }
 
-    /// The revision of our own update, if others have written over it since: the version that followed the expected one is
-    /// looked up in the key's history. Taken for a conflict, a patch would be applied twice.
+    /// The revision of our own update: the version that followed the expected one is looked up in the key's history. Taken for
+    /// a conflict, a patch would be applied twice.
+    ///
+    /// Its value does not prove it ours: two who count up from one version write the same, and only one of them may win. Its
+    /// cause does. A stock etcd keeps none, and there the outcome stays unknown.
     async fn updated_before<F>(
         &self,
         current: &[Option<KeyValue>],
@@ -144,7 +151,8 @@ impl Transaction {
     where
         F: Future<Output = Result<Option<KeyValue>, Error>>,
     {
-        let Some(Change { expected: Some(expected @ 1..), value: Some(wanted), .. }) = self.changes.first() else {
+        let Some(change @ Change { expected: Some(expected @ 1..), value: Some(wanted), .. }) = self.changes.first()
+        else {
             return Ok(None);
         };
         let (mut version, mut following) = (current.first().cloned().flatten(), None);
@@ -152,7 +160,13 @@ impl Transaction {
             version = read_at(later.key.clone(), later.mod_revision - 1).await?;
             following = Some(later);
         }
-        Ok(following.filter(|kv| kv.value == *wanted).map(|kv| kv.mod_revision))
+        let Some(alike) = following.filter(|kv| kv.value == *wanted) else { return Ok(None) };
+        let cause = alike.cause.ok_or_else(|| Error::StoreTimeout("the write may be another's".to_owned()))?;
+        Ok((cause == self.cause(change)).then_some(alike.mod_revision))
+    }
+
+    fn cause(&self, change: &Change) -> store::Cause {
+        causes::to_store(change.cause, self.fence.as_ref(), self.time)
     }
 
     /// What is there already of the object that the first change creates: who created it knows whether it was us, and
@@ -174,7 +188,7 @@ impl Transaction {
         }
         for change in &self.changes {
             let key = Bytes::copy_from_slice(change.key.as_bytes());
-            let cause = causes::to_store(change.cause.as_ref(), self.fence.as_ref());
+            let cause = Some(self.cause(change));
             let op = match &change.value {
                 Some(value) => Op::RequestPut(PutRequest {
                     key,
@@ -234,14 +248,15 @@ mod tests {
     }
 
     fn kv(value: &'static str, mod_revision: i64) -> Option<KeyValue> {
-        Some(KeyValue { value: value.into(), mod_revision, ..KeyValue::default() })
+        let cause = Some(causes::to_store(None, None, 1));
+        Some(KeyValue { value: value.into(), mod_revision, cause, ..KeyValue::default() })
     }
 
     #[test]
     fn an_unanswered_write_is_recognised() {
         assert_eq!(Transaction::of(change(0, Some("x"))).already_done(&[kv("x", 7)], 9), Some(7));
         assert_eq!(Transaction::of(change(0, Some("x"))).already_done(&[kv("y", 7)], 9), None);
-        assert_eq!(Transaction::of(change(5, Some("x"))).already_done(&[kv("x", 5)], 9), None);
+        assert_eq!(Transaction::of(change(5, Some("x"))).already_done(&[kv("x", 7)], 9), None);
         assert_eq!(Transaction::of(change(5, None)).already_done(&[None], 9), Some(9));
     }
 
@@ -268,9 +283,11 @@ mod tests {
     async fn an_unanswered_update_is_found_below_later_ones() {
         let history = [kv("old", 5), kv("x", 7), kv("y", 8), kv("z", 11)];
         let read = |_, at| std::future::ready(Ok(history.iter().flatten().rfind(|kv| kv.mod_revision <= at).cloned()));
-        for (ours, written) in [("x", Some(7)), ("y", None), ("other", None)] {
-            let found = Transaction::of(change(5, Some(ours))).updated_before(&history[3..], read).await;
-            assert_eq!(found.unwrap(), written, "{ours}");
+        for (ours, time, written) in [("x", 1, Some(7)), ("x", 2, None), ("y", 1, None), ("other", 1, None)] {
+            let update = Transaction { time, ..Transaction::of(change(5, Some(ours))) };
+            assert_eq!(update.updated_before(&history[3..], read).await.unwrap(), written, "{ours} at {time}");
         }
+        let of_etcd = [kv("x", 7).map(|kv| KeyValue { cause: None, ..kv })];
+        assert!(Transaction::of(change(5, Some("x"))).updated_before(&of_etcd, read).await.is_err());
     }
 }

@@ -8,7 +8,7 @@ mod jsonpatch;
 mod quantity;
 pub(crate) mod regex;
 mod semver;
-mod urls;
+pub(super) mod urls;
 
 use crate::function::{Function, Price, price};
 

@@ -132,7 +132,7 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, Error> {
 }
 
 fn within(pattern: &str, most: usize) -> Result<Regex, Unfit> {
-    RegexBuilder::new(&translated(pattern)).size_limit(most).build()
+    RegexBuilder::new(&translated(pattern)).octal(pattern.contains(r"\0")).size_limit(most).build()
 }
 
 fn refused(pattern: &str, unfit: &Unfit) -> Error {
@@ -162,6 +162,15 @@ fn translated(pattern: &str) -> String {
                     out.push_str(r"(?-u:\");
                     out.push(boundary);
                     out.push(')');
+                }
+                Some(plain @ ('<' | '>')) => out.push(plain),
+                Some('Q') if !in_class => {
+                    while let Some(quoted) = characters.next() {
+                        if quoted == '\\' && characters.next_if_eq(&'E').is_some() {
+                            break;
+                        }
+                        out.push_str(&::regex::escape(&quoted.to_string()));
+                    }
                 }
                 other => {
                     out.push('\\');

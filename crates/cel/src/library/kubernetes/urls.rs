@@ -94,6 +94,12 @@ pub(super) fn request(text: &str) -> Result<Url, String> {
     parse(text).map_err(|why| failed(text, &why))
 }
 
+/// Whether Go's `url.ParseRequestURI` takes a text.
+#[must_use]
+pub fn is_request_uri(text: &str) -> bool {
+    parse(text).is_ok()
+}
+
 fn parse(text: &str) -> Result<Url, String> {
     if text.bytes().any(|b| b < b' ' || b == 0x7f) {
         return Err("net/url: invalid control character in URL".to_owned());

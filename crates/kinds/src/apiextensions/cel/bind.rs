@@ -25,7 +25,10 @@ pub(crate) fn bind(props: &Props, json: &Json) -> Value {
         }
         ("object", Json::Object(fields)) => {
             let known = |name: &str| props.properties.get(name).and_then(|props| Some((escape(name)?, props)));
-            let fields = fields.iter().map(|(name, value)| match (known(name), props.additional()) {
+            // A field that is null is absent; an entry of a map is not.
+            let fields =
+                fields.iter().filter(|(name, value)| !(value.is_null() && props.properties.contains_key(*name)));
+            let fields = fields.map(|(name, value)| match (known(name), props.additional()) {
                 (Some((name, props)), _) => (name, bind(props, value)),
                 (None, Some(props)) => (name.clone(), bind(props, value)),
                 // Metadata of an object, and what is kept without a schema: only comparisons see it.

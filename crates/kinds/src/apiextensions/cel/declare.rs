@@ -13,6 +13,8 @@ const MAX_REQUEST: u64 = 3 * 1024 * 1024;
 /// The fewest bytes of a text in JSON, and of a number.
 const TEXT: u64 = 2;
 const NUMBER: u64 = 1;
+/// The longest name of an object, in characters.
+const MAX_NAME: i64 = 253;
 
 /// What is known of a value.
 #[derive(Debug, Clone)]
@@ -98,12 +100,16 @@ impl Declared {
             }
             fields.insert(Arc::from(escaped), declared);
         }
-        if is_root {
+        if is_root && !declares_identity(props) {
             let text = || Self::scalar(Type::String, MAX_REQUEST - 2, TEXT);
-            let named = ["name", "generateName"].map(|name| (Arc::from(name), text())).into();
+            let named = [("name", MAX_NAME), ("generateName", MAX_NAME - 1)].map(|(name, most)| {
+                let own =
+                    props.properties.get("metadata").and_then(|metadata| metadata.properties.get(name)?.max_length);
+                (Arc::from(name), Self::scalar(Type::String, four_bytes(own.unwrap_or(most).min(most)), TEXT))
+            });
             fields.insert("apiVersion".into(), text());
             fields.insert("kind".into(), text());
-            fields.insert("metadata".into(), Self::fields(named, 2, &format!("{name}.metadata")));
+            fields.insert("metadata".into(), Self::fields(named.into(), 2, &format!("{name}.metadata")));
         }
         Self::fields(fields, smallest, name)
     }
@@ -150,6 +156,12 @@ impl Sizes for Declared {
         }
         Some(at.max)
     }
+}
+
+/// Whether a schema names all that rules see of any object. Then nothing is added to it: upstream's `WithTypeAndObjectMeta`.
+fn declares_identity(props: &Props) -> bool {
+    let is_text = |path: &str| props.find(path, false).is_ok_and(|(found, _)| found.ty == "string");
+    [".apiVersion", ".kind", ".metadata.name", ".metadata.generateName"].into_iter().all(is_text)
 }
 
 fn bounded(value: i64) -> u64 {

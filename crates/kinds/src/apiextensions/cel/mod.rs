@@ -5,7 +5,8 @@
 mod bind;
 mod declare;
 mod rule;
+mod validator;
 
-pub(crate) use bind::bind;
 pub(crate) use declare::Declared;
 pub(crate) use rule::Compiled;
+pub(crate) use validator::Rules;

@@ -49,7 +49,12 @@ pub(super) fn validate(container: &Node<'_>, errors: &mut ErrorList) {
         for key in ["configMapRef", "secretRef"] {
             if let Some(reference) = source.given(key) {
                 sources += 1;
-                reference.required_name("name", names::is_dns1123_subdomain, errors);
+                // Upstream judges it as the prefix of a name.
+                reference.required_name(
+                    "name",
+                    |name| names::is_dns1123_subdomain(&names::mask_trailing_dash(name)),
+                    errors,
+                );
             }
         }
         let at = container.path.child("envFrom");
@@ -97,7 +102,10 @@ pub(super) fn field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut Erro
     if !reference.required("apiVersion", errors) || !reference.required("fieldPath", errors) {
         return;
     }
-    let path = reference.str("fieldPath");
+    let path = match reference.str("fieldPath") {
+        "spec.host" => "spec.nodeName",
+        path => path,
+    };
     if reference.str("apiVersion") != "v1" {
         let why = format!("error converting fieldPath: unsupported pod version: {}", reference.str("apiVersion"));
         reference.invalid("fieldPath", why, errors);
@@ -117,7 +125,7 @@ pub(super) fn field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut Erro
     }
     let known = FIELDS.contains(&path)
         || VOLUME_FIELDS.contains(&path)
-        || matches!(path, "spec.restartPolicy" | "spec.schedulerName" | "status.phase" | "spec.host");
+        || matches!(path, "spec.restartPolicy" | "spec.schedulerName" | "status.phase");
     if !known {
         reference.invalid(
             "fieldPath",

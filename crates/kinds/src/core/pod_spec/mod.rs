@@ -6,11 +6,13 @@
 //! |---|---|
 //! | here | the spec as a whole |
 //! | [`containers`] | containers, and which of them go together |
+//! | [`annotations`] | annotations that mean something for the spec |
 //! | [`volumes`] | volumes and mounts |
 //! | [`env`], [`probes`], [`security`], [`resources`], [`affinity`] | one part of a container or of the spec each |
 //! | [`shared`], [`paths`] | what the parts have in common |
 
 mod affinity;
+mod annotations;
 mod containers;
 mod env;
 mod paths;
@@ -21,8 +23,10 @@ mod shared;
 mod volumes;
 
 pub(crate) use affinity::{node_selector, tolerations};
+pub(super) use annotations::{APP_ARMOR, SECCOMP_OF_CONTAINER, SECCOMP_OF_POD, of_pod as pod_annotations};
 pub(crate) use resources::{
-    container_resource_name, is_huge_page, is_native_resource, limit_resource_name, quantity_value, quota_resource_name,
+    container_resource_name, is_huge_page, is_native_resource, is_quota_resource, limit_resource_name, may_overcommit,
+    overhead, quantity_value, quota_resource_name,
 };
 pub(crate) use volumes::{access_modes, claim_spec, persistent_sources};
 
@@ -31,7 +35,6 @@ use std::collections::HashSet;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
-use trireme_machinery::path::Path;
 
 use crate::check::Node;
 use crate::{ip, metadata};
@@ -53,6 +56,7 @@ pub(crate) fn new_pod(new: &Value) -> ErrorList {
             "cannot be set until all schedulingGates have been cleared",
         ));
     }
+    annotations::match_fields(&new["metadata"]["annotations"], &spec, &mut errors);
     errors
 }
 
@@ -61,7 +65,8 @@ pub(crate) fn pod(pod: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let spec = Node::of(pod, "spec");
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-    annotations(&pod["metadata"]["annotations"], &spec, &Path::new("metadata").child("annotations"), &mut errors);
+    annotations::of_pod(pod, &mut errors);
+    tokens_have_account(&spec, &mut errors);
     errors.extend(validate(&spec, Some(name)));
     spec.nonnegative("terminationGracePeriodSeconds", &mut errors);
     for list in ["containers", "initContainers"] {
@@ -79,8 +84,9 @@ pub(crate) fn template(template: &Node<'_>) -> ErrorList {
     errors.extend(metadata::labels(&metadata["labels"], &template.path.child("labels")));
     errors.extend(metadata::annotations(&metadata["annotations"], &template.path.child("annotations")));
     let spec = template.get("spec");
-    annotations(&metadata["annotations"], &spec, &template.path.child("annotations"), &mut errors);
+    annotations::validate(&metadata["annotations"], &spec, &template.path.child("annotations"), &mut errors);
     errors.extend(validate(&spec, None));
+    annotations::match_fields(&metadata["annotations"], &spec, &mut errors);
     if !spec.is_empty("ephemeralContainers") {
         errors.push(field::forbidden(
             &spec.path.child("ephemeralContainers"),
@@ -88,22 +94,6 @@ pub(crate) fn template(template: &Node<'_>) -> ErrorList {
         ));
     }
     errors
-}
-
-/// Annotations that mean something for the spec.
-fn annotations(annotations: &Value, spec: &Node<'_>, at: &Path, errors: &mut ErrorList) {
-    const MIRROR: &str = "kubernetes.io/config.mirror";
-    const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
-    if let Some(mirror) = annotations[MIRROR].as_str()
-        && spec.is_empty("nodeName")
-    {
-        errors.push(field::invalid(&at.key(MIRROR), mirror, "must set spec.nodeName if mirror pod annotation is set"));
-    }
-    if let Some(cost) = annotations[DELETION_COST].as_str()
-        && (cost.parse::<i32>().is_err() || cost.starts_with('+') || (cost.len() > 1 && cost.starts_with('0')))
-    {
-        errors.push(field::invalid(&at.key(DELETION_COST), cost, "must be a 32bit integer"));
-    }
 }
 
 /// Of a spec; `pod` is the name of the Pod if it is one.
@@ -165,11 +155,11 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
     if spec.has("runtimeClassName") {
         spec.named("runtimeClassName", names::is_dns1123_subdomain, e);
     }
-    spec.one_of("preemptionPolicy", &["PreemptLowerPriority", "Never"], e);
-    for (resource, amount) in spec.entries("overhead") {
-        let at = spec.path.child("overhead").child("limits").key(resource);
-        resources::container_resource_name(resource, &at, e);
-        quantity_value(resource, &Node { value: amount.value, path: at }, e);
+    if spec.has("preemptionPolicy") {
+        spec.required_one_of("preemptionPolicy", &["PreemptLowerPriority", "Never"], e);
+    }
+    if let Some(amounts) = spec.given("overhead") {
+        overhead(&amounts, e);
     }
     if let Some(os) = spec.given("os") {
         match os.str("name") {
@@ -192,6 +182,14 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
     errors
 }
 
+fn tokens_have_account(spec: &Node<'_>, errors: &mut ErrorList) {
+    if spec.is_empty("serviceAccountName") {
+        for source in spec.list("volumes").iter().flat_map(|volume| volume.get("projected").list("sources")) {
+            source.forbidden("serviceAccountToken", "must not be specified when serviceAccountName is not set", errors);
+        }
+    }
+}
+
 fn resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for claim in spec.list("resourceClaims") {
@@ -206,17 +204,12 @@ fn resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
         }
         let (direct, template) = (claim.has("resourceClaimName"), claim.has("resourceClaimTemplateName"));
         if direct == template {
-            let value = serde_json::json!({
-                "Name": name,
-                "ResourceClaimName": claim.get("resourceClaimName").value,
-                "ResourceClaimTemplateName": claim.get("resourceClaimTemplateName").value,
-            });
             let why = if direct {
                 "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified"
             } else {
                 "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"
             };
-            errors.push(field::invalid(&claim.path, &value, why));
+            errors.push(field::invalid(&claim.path, claim.value, why));
         }
         for key in ["resourceClaimName", "resourceClaimTemplateName"] {
             if claim.has(key) {

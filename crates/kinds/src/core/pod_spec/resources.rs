@@ -1,9 +1,11 @@
 //! What is wrong with requests and limits.
 
+use serde_json::json;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 use trireme_machinery::quantity::Quantity;
+use trireme_machinery::resources::of_pod as total;
 
 use crate::check::{NOT_NEGATIVE, Node};
 
@@ -50,7 +52,7 @@ pub(crate) fn is_huge_page(resource: &str) -> bool {
 
 /// Resources of Kubernetes itself: without a prefix, or with its own.
 pub(crate) fn is_native_resource(resource: &str) -> bool {
-    !resource.contains('/') || resource.split('/').next().is_some_and(|p| p.contains("kubernetes.io"))
+    !resource.contains('/') || resource.contains("kubernetes.io/")
 }
 
 /// Resources that devices offer, as `example.com/gpu`.
@@ -60,7 +62,8 @@ fn is_extended_resource(resource: &str) -> bool {
         && names::is_qualified_name(&format!("requests.{resource}")).is_empty()
 }
 
-fn may_overcommit(resource: &str) -> bool {
+/// Whether less of a resource may be requested than its limit.
+pub(crate) fn may_overcommit(resource: &str) -> bool {
     is_native_resource(resource) && !is_huge_page(resource)
 }
 
@@ -110,24 +113,22 @@ pub(crate) fn limit_resource_name(ty: &str, resource: &str, at: &Path, errors: &
     }
 }
 
+/// Whether it is a short name that a quota can bound.
+pub(crate) fn is_quota_resource(resource: &str) -> bool {
+    (STANDARD.contains(&resource) && resource != "storage") || is_huge_page(resource) || is_quota_huge_page(resource)
+}
+
 /// Whether a quota can bound a resource.
 pub(crate) fn quota_resource_name(resource: &str, at: &Path, errors: &mut ErrorList) {
-    const MORE: [&str; 1] = ["limits.storage"];
-    let wrong = names::is_qualified_name(resource);
-    let fine = wrong.is_empty();
-    errors.extend(wrong.into_iter().map(|m| field::invalid(at, resource, m)));
-    let known = STANDARD.contains(&resource)
-        || is_huge_page(resource)
-        || is_quota_huge_page(resource)
-        || MORE.contains(&resource);
-    if fine && !resource.contains('/') && !known {
+    resource_name(resource, at, errors);
+    if !resource.contains('/') && !is_quota_resource(resource) {
         errors.push(field::invalid(at, resource, "must be a standard resource for quota"));
     }
 }
 
 fn pod_resource_name(resource: &str, at: &Path, errors: &mut ErrorList) {
     if resource_name(resource, at, errors) && !matches!(resource, "cpu" | "memory") && !is_huge_page(resource) {
-        errors.push(field::not_supported(at, &resource, ["cpu", "memory"]));
+        errors.push(field::not_supported(at, &resource, ["cpu", "hugepages-", "memory"]));
     }
 }
 
@@ -140,6 +141,22 @@ pub(crate) fn quantity_value(resource: &str, amount: &Node<'_>, errors: &mut Err
     if is_integer(resource) && quantity.milli_value() % 1000 != 0 {
         errors.push(field::invalid(&amount.path, amount.text(), "must be an integer"));
     }
+}
+
+/// Huge pages can't be split.
+fn whole_pages(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
+    let Some(size) = resource.strip_prefix("hugepages-") else { return };
+    let Some(quantity) = amount.quantity() else { return };
+    let size = Quantity::parse(size).ok().filter(|size| size.is_whole() && size.value() > 0);
+    if size.is_none_or(|size| quantity.value() % size.value() != 0) {
+        let why = format!("{quantity} is not positive integer multiple of {resource}");
+        errors.push(field::invalid(&amount.path, amount.text(), why));
+    }
+}
+
+/// The overhead of a runtime is judged like the limits of a container.
+pub(crate) fn overhead(amounts: &Node<'_>, errors: &mut ErrorList) {
+    of_container(&Node { value: &json!({"limits": amounts.value}), path: amounts.path.clone() }, &[], errors);
 }
 
 pub(super) fn of_container(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
@@ -167,11 +184,13 @@ fn requirements(
     for (resource, limit) in &limits {
         name_rule(resource, &limit.path, errors);
         quantity_value(resource, limit, errors);
+        whole_pages(resource, limit, errors);
     }
     let at = resources.path.child("requests");
     for (resource, request) in &requests {
         name_rule(resource, &request.path, errors);
         quantity_value(resource, request, errors);
+        whole_pages(resource, request, errors);
         let limit = limits.iter().find(|(r, _)| r == resource).and_then(|(_, limit)| limit.quantity());
         match (request.quantity(), limit) {
             (Some(request), Some(limit)) if request != limit && !may_overcommit(resource) => {
@@ -225,6 +244,7 @@ fn claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
         if !claims.contains(&name) {
             let mut sorted = claims.to_vec();
             sorted.sort_unstable();
+            sorted.dedup();
             let list =
                 if sorted.is_empty() { " which is empty".to_owned() } else { format!(": {}", sorted.join(", ")) };
             let mut error = field::not_found(&claim.path, name);
@@ -237,12 +257,16 @@ fn claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
 /// What the containers ask for must fit into what the Pod asks for.
 fn consistency(spec: &Node<'_>, resources: &Node<'_>, errors: &mut ErrorList) {
     let containers = spec.list("containers");
-    for (resource, own) in resources.entries("requests") {
-        let asked = containers.iter().filter_map(|c| c.get("resources").get("requests").get(resource).quantity());
-        let sum = asked.fold(Quantity::zero(), |sum, q| sum.add(&q));
-        if own.quantity().is_some_and(|own| sum > own) {
-            let why = format!("must be greater than or equal to aggregate container requests of {sum}");
-            errors.push(field::invalid(&own.path, own.text(), why));
+    let parts = json!({"containers": spec.value["containers"], "initContainers": spec.value["initContainers"]});
+    for which in ["requests", "limits"] {
+        let sums = total(&parts, which);
+        for (resource, own) in resources.entries(which) {
+            if let Some(sum) = sums.get(resource).filter(|_| which == "requests" || is_huge_page(resource))
+                && own.quantity().is_some_and(|own| *sum > own)
+            {
+                let why = format!("must be greater than or equal to aggregate container {which} of {sum}");
+                errors.push(field::invalid(&own.path, own.text(), why));
+            }
         }
     }
     for (i, container) in containers.iter().enumerate() {

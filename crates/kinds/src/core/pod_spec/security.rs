@@ -19,7 +19,7 @@ pub(super) fn of_pod(spec: &Node<'_>, errors: &mut ErrorList) {
     user_id(&context.get("runAsUser"), errors);
     group_id(&context.get("runAsGroup"), errors);
     context.list("supplementalGroups").iter().for_each(|g| group_id(g, errors));
-    sysctls(&context, errors);
+    sysctls(spec, &context, errors);
     context.one_of("fsGroupChangePolicy", &["Always", "OnRootMismatch"], errors);
     seccomp(&context, errors);
     windows_options(&context, errors);
@@ -63,7 +63,7 @@ fn group_id(id: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn sysctls(context: &Node<'_>, errors: &mut ErrorList) {
+fn sysctls(spec: &Node<'_>, context: &Node<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for sysctl in context.list("sysctls") {
         let name = sysctl.str("name");
@@ -78,7 +78,22 @@ fn sysctls(context: &Node<'_>, errors: &mut ErrorList) {
                 errors.push(field::duplicate(&sysctl.path.child("name"), name));
             }
             seen.insert(name);
+            if let Some(shared) = host_namespace(name).filter(|shared| spec.flag(shared)) {
+                sysctl.invalid("name", format!("may not be specified when '{shared}' is true"), errors);
+            }
         }
+    }
+}
+
+/// The field of a Pod with which a sysctl would change the host.
+fn host_namespace(sysctl: &str) -> Option<&'static str> {
+    const IPC: [&str; 10] =
+        ["sem", "shm", "shmall", "shmmax", "shmmni", "shm_rmid_forced", "msg", "msgmax", "msgmnb", "msgmni"];
+    match sysctl.split(['.', '/']).collect::<Vec<_>>()[..] {
+        ["net", _, ..] => Some("hostNetwork"),
+        ["fs", "mqueue", _, ..] => Some("hostIPC"),
+        ["kernel", name] if IPC.contains(&name) => Some("hostIPC"),
+        _ => None,
     }
 }
 

@@ -1,6 +1,7 @@
 //! What may change of a Pod: in an update, in its status, and in the two subresources that change its containers.
 
 mod containers;
+mod reported;
 mod status;
 
 use std::collections::HashSet;
@@ -9,10 +10,9 @@ use serde_json::{Map, Value};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-use super::pod_create::APP_ARMOR;
-use super::pod_spec;
+use super::pod_spec::{self, APP_ARMOR};
 use crate::cells;
-use crate::check::Node;
+use crate::check::{Node, alike};
 use crate::internal::difference;
 
 pub(crate) use containers::{ephemeral_containers, prepare_ephemeral_containers, prepare_resize, resize};
@@ -77,7 +77,7 @@ pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
         gated(&is, &was, &mut rest, &mut errors);
     }
     let rest = Value::Object(rest);
-    if !same(&rest, was.value) {
+    if !alike(&rest, was.value) {
         let diff = difference("core.v1.PodSpec", was.value, &rest);
         errors.push(field::forbidden(
             &is.path,
@@ -125,7 +125,9 @@ fn gated(is: &Node<'_>, was: &Node<'_>, rest: &mut Map<String, Value>, errors: &
     }
     let mut affinity = rest.remove("affinity").unwrap_or_else(|| Value::Object(Map::new()));
     take(&mut affinity, was.get("affinity").value, "nodeAffinity");
-    rest.insert("affinity".to_owned(), affinity);
+    if was.has("affinity") || affinity.as_object().is_some_and(|kinds| !kinds.is_empty()) {
+        rest.insert("affinity".to_owned(), affinity);
+    }
 }
 
 /// Tolerations may be added, and their seconds may change.

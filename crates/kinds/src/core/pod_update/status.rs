@@ -4,15 +4,17 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use super::annotations;
+use super::{annotations, reported};
 use crate::cells;
 use crate::check::{IMMUTABLE, Node};
+use crate::core::pod_spec;
 use crate::ip;
 
 /// Of an update of the status.
 pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     annotations(new, old, &mut errors);
+    pod_spec::pod_annotations(new, &mut errors);
     let (is, was) = (Node::of(new, "status"), Node::of(old, "status"));
     for condition in is.list("conditions") {
         if condition.int("observedGeneration") < 0 {
@@ -50,6 +52,9 @@ pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
     }
     addresses(&is, "podIP", "podIPs", true, &mut errors);
     addresses(&is, "hostIP", "hostIPs", false, &mut errors);
+    let had = ["status.podIPs", "status.hostIPs"].into_iter().flat_map(|list| cells::list(old, list));
+    ip::tolerate(had.filter_map(|address| address["ip"].as_str()), &mut errors);
+    reported::validate(&is, &spec, &mut errors);
     errors
 }
 
@@ -140,10 +145,21 @@ fn addresses(status: &Node<'_>, one: &str, many: &str, both: bool, errors: &mut 
         }
         _ => {}
     }
-    if list.len() > 1 {
-        let v6 = list.iter().filter(|a| a.str("ip").contains(':')).count();
-        if list.len() > 2 || v6 != 1 {
-            status.invalid(many, "may specify no more than one IP for each IP family", errors);
-        }
+    if list.len() > 1 && !is_dual_stack(&status.get(many), errors) {
+        status.invalid(many, "may specify no more than one IP for each IP family", errors);
     }
+}
+
+/// Whether a list has one address of each family.
+fn is_dual_stack(list: &Node<'_>, errors: &mut ErrorList) -> bool {
+    let mut families = Vec::new();
+    for (i, address) in list.items().iter().enumerate() {
+        let Some(ip) = ip::parse(address.str("ip")) else {
+            let why = format!("failed to check for dual stack with error:invalid IP[{i}]: {}", address.str("ip"));
+            errors.push(field::internal(&list.path, why));
+            return false;
+        };
+        families.push(ip.is_ipv4());
+    }
+    matches!(families[..], [one, other] if one != other)
 }

@@ -10,8 +10,10 @@ use trireme_machinery::go;
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use super::pod_create::{APP_ARMOR, app_armor_profile};
+use super::pod_create::app_armor_profile;
+use super::pod_spec::{APP_ARMOR, SECCOMP_OF_CONTAINER, SECCOMP_OF_POD};
 use crate::check::Node;
+use crate::ip;
 
 /// What to use instead of a label of Nodes that is on its way out.
 const OLD_NODE_LABELS: [(&str, &str); 8] = [
@@ -38,8 +40,6 @@ const OLD_ANNOTATIONS: [(&str, &str); 3] = [
     ("security.alpha.kubernetes.io/unsafe-sysctls", "non-functional in v1.11+; use the \"sysctls\" field instead"),
 ];
 
-const SECCOMP_OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
-const SECCOMP_OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 const USE_SECCOMP_PROFILE: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 const NULL_SELECTOR: &str = "a null labelSelector results in matching no pod";
 
@@ -102,7 +102,33 @@ pub(crate) fn of(pod: &Node<'_>) -> Vec<String> {
     for key in ["podAffinity", "podAntiAffinity"] {
         null_selectors(&spec.get("affinity").get(key), &mut warnings);
     }
+    warnings.extend(spec.get("dnsConfig").list("nameservers").iter().filter_map(ip::address_warning));
+    warnings.extend(spec.list("hostAliases").iter().filter_map(|alias| ip::address_warning(&alias.get("ip"))));
     warnings
+}
+
+/// Of the addresses in the status of a Pod.
+pub(super) fn of_status(pod: &Value) -> Vec<String> {
+    let addresses = ["podIPs", "hostIPs"].map(|key| Node::of(pod, "status").list(key));
+    addresses.iter().flatten().filter_map(|address| ip::address_warning(&address.get("ip"))).collect()
+}
+
+/// Of the AppArmor annotations of a Pod as it was sent.
+pub(super) fn of_app_armor(pod: &Value) -> Vec<String> {
+    if pod["metadata"]["annotations"].is_null() || pod["spec"]["os"]["name"] == "windows" {
+        return Vec::new();
+    }
+    let (spec, annotations) = (Node::of(pod, "spec"), Node::of(pod, "metadata").get("annotations"));
+    containers(&spec).iter().filter_map(|container| app_armor(&spec, &annotations, container)).collect()
+}
+
+/// Of an annotation that says what no field says.
+fn app_armor(spec: &Node<'_>, annotations: &Node<'_>, container: &Node<'_>) -> Option<String> {
+    let key = format!("{APP_ARMOR}{}", container.str("name"));
+    let annotated = app_armor_profile(annotations.given(&key)?.text());
+    let [own, of_pod] = [container, spec].map(|node| &node.value["securityContext"]["appArmorProfile"]);
+    let why = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
+    (own.is_null() && annotated.as_ref() != Some(of_pod)).then(|| format!("{}: {why}", annotations.path.key(&key)))
 }
 
 fn say(warnings: &mut Vec<String>, at: &Path, why: &str) {
@@ -204,14 +230,9 @@ fn of_container(
     if !security.has("seccompProfile") && annotations.has(&key) {
         say(warnings, &annotations.path.key(&key), USE_SECCOMP_PROFILE);
     }
-    let key = format!("{APP_ARMOR}{}", container.str("name"));
-    // A Pod's own annotations become fields.
-    if !pod.path.is_nil() && !security.has("appArmorProfile") && annotations.has(&key) {
-        let profile = spec.get("securityContext").get("appArmorProfile");
-        if app_armor_profile(annotations.str(&key)).as_ref() != Some(profile.value) {
-            let why = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
-            say(warnings, &annotations.path.key(&key), why);
-        }
+    // A Pod is warned of earlier, before its annotations become fields.
+    if !pod.path.is_nil() {
+        warnings.extend(app_armor(spec, annotations, container));
     }
     let resources = container.get("resources");
     for resource in ["memory", "ephemeral-storage"] {

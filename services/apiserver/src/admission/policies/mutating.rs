@@ -122,6 +122,10 @@ impl Plugin for MutatingAdmissionPolicy {
             for asked in &selected {
                 self.apply(asked, attributes, &namespace, &mut denials).await?;
             }
+            // Upstream takes a policy's own change for a reason to ask it again, too.
+            if attributes.reinvocation.wanted {
+                attributes.reinvocation.policies.changed();
+            }
             attributes.reinvocation.policies.pause(attributes.object.as_deref().unwrap_or(&Json::Null));
         }
         match denials.first() {

@@ -1,7 +1,6 @@
 //! The order of what strict decoding minds.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 
 use trireme_machinery::go;
 
@@ -9,10 +8,13 @@ use super::Text;
 
 const UNKNOWN: &str = "unknown field ";
 const DUPLICATE: &str = "duplicate field ";
+/// A longer path is not looked for, and its complaint comes last: it would be spelled anew for every field below it.
+const LONGEST_PATH: usize = 512;
 
 /// Where a path stands in a text.
+#[derive(Default)]
 struct Place {
-    first: usize,
+    first: Option<usize>,
     again: Option<usize>,
 }
 
@@ -31,7 +33,8 @@ pub(crate) fn in_order(text: &[u8], duplicates: Vec<String>, unknown: Vec<String
 impl Text {
     /// See [`in_order`].
     pub(crate) fn in_order(&self, duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
-        let mut places = HashMap::new();
+        let paths = duplicates.iter().chain(&unknown).filter_map(|complaint| quoted(complaint));
+        let mut places: HashMap<_, _> = paths.map(|path| (path, Place::default())).collect();
         self.walk(&mut String::new(), &mut 0, &mut places);
         let skipped: Vec<&str> = unknown.iter().filter_map(|text| path(text, UNKNOWN)).collect();
         let heard = |duplicate: &String| {
@@ -41,20 +44,16 @@ impl Text {
             })
         };
         let place = |complaint: &String| {
-            let quoted = complaint.strip_prefix(UNKNOWN).or_else(|| complaint.strip_prefix(DUPLICATE));
-            let place = quoted.and_then(|quoted| places.get(quoted));
-            place.map_or(usize::MAX, |place| match place.again {
-                Some(again) if complaint.starts_with(DUPLICATE) => again,
-                _ => place.first,
-            })
+            let place = places.get(quoted(complaint)?)?;
+            place.again.filter(|_| complaint.starts_with(DUPLICATE)).or(place.first)
         };
         let mut all: Vec<String> = duplicates.iter().filter(|text| heard(text)).chain(&unknown).cloned().collect();
-        all.sort_by_key(place);
+        all.sort_by_cached_key(|complaint| place(complaint).unwrap_or(usize::MAX));
         all
     }
 
-    /// Notes where every path stands, by the path as complaints quote it.
-    fn walk(&self, path: &mut String, at: &mut usize, places: &mut HashMap<String, Place>) {
+    /// Notes where the paths of `places` stand, which are quoted as in complaints.
+    fn walk(&self, path: &mut String, at: &mut usize, places: &mut HashMap<&str, Place>) {
         let length = path.len();
         match self {
             Self::Scalar(_) => {}
@@ -66,15 +65,15 @@ impl Text {
                 }
             }
             Self::Map(entries) => {
-                for (key, value) in entries {
+                for (key, value) in entries.iter().filter(|(key, _)| length + key.len() < LONGEST_PATH) {
                     if length > 0 {
                         path.push('.');
                     }
                     path.push_str(key);
                     *at += 1;
-                    match places.entry(go::quote(path)) {
-                        Entry::Vacant(entry) => drop(entry.insert(Place { first: *at, again: None })),
-                        Entry::Occupied(mut entry) => _ = entry.get_mut().again.get_or_insert(*at),
+                    if let Some(Place { first, again }) = places.get_mut(go::quote(path).as_str()) {
+                        let place = if first.is_none() { first } else { again };
+                        place.get_or_insert(*at);
                     }
                     value.walk(path, at, places);
                     path.truncate(length);
@@ -82,6 +81,11 @@ impl Text {
             }
         }
     }
+}
+
+/// The path of a complaint, in its quotes.
+fn quoted(complaint: &str) -> Option<&str> {
+    complaint.strip_prefix(UNKNOWN).or_else(|| complaint.strip_prefix(DUPLICATE))
 }
 
 /// The path that a complaint quotes.

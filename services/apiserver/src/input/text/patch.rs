@@ -6,6 +6,9 @@ use trireme_machinery::patch::json::unescape;
 
 use super::Text;
 
+/// How many bytes the operations of a JSON patch may work on, each counted as the whole text.
+const MAX_WORK: usize = 8 << 20;
+
 impl Text {
     /// The text with a merge patch merged in.
     pub(crate) fn merged(mut self, patch: Text) -> Self {
@@ -15,14 +18,27 @@ impl Text {
         self
     }
 
-    /// The text after the operations of a JSON patch.
-    pub(crate) fn patched(mut self, operations: &Text) -> Self {
+    /// The text after the operations of a JSON patch; None if that is too much work. What bounds the patch of an object does
+    /// not bound this: a text keeps, and copies, the values of keys that stand twice.
+    pub(crate) fn patched(mut self, operations: &Text) -> Option<Self> {
         self.enter();
-        let Self::List(operations) = operations else { return self };
+        let Self::List(operations) = operations else { return Some(self) };
+        let mut budget = MAX_WORK;
         for operation in operations {
+            budget = budget.checked_sub(self.size())?;
             self.operate(operation);
         }
-        self
+        Some(self)
+    }
+
+    /// About the bytes that it takes.
+    fn size(&self) -> usize {
+        let within = match self {
+            Self::Scalar(value) => value.as_str().map_or(0, str::len),
+            Self::Map(entries) => entries.iter().map(|(key, value)| key.len() + value.size()).sum(),
+            Self::List(list) => list.iter().map(Self::size).sum(),
+        };
+        size_of::<Self>() + within
     }
 
     fn operate(&mut self, operation: &Text) -> Option<()> {
@@ -237,7 +253,7 @@ mod tests {
 
     #[test]
     fn operations_sort_what_they_pass() {
-        let patched = |patch: &str| read(OBJECT).patched(&read(patch)).json();
+        let patched = |patch: &str| read(OBJECT).patched(&read(patch)).unwrap().json();
         assert_eq!(
             patched(r#"[{"op":"add","path":"/l/0/b","value":{"y":1,"x":2}}]"#),
             r#"{"apiVersion":"v1","kind":"K","l":[{"b":{"y":1,"x":2},"c":{"q":1,"p":2},"d":1}],"m":{"z":1,"a":{"y":1,"b":2}}}"#

@@ -23,8 +23,6 @@ use cipher::Cipher;
 
 /// What every sealed value begins with.
 const SEALED: &[u8] = b"k8s:enc:";
-/// The reservations of node ports. No wildcard seals them: they are not served, so nobody could move them to a new key.
-const UNSERVED: &str = "rangeallocations";
 
 /// Which resources are sealed, and with what.
 #[derive(Clone, Default)]
@@ -96,15 +94,17 @@ impl Sealing {
     /// Those of the narrowest rule for a resource.
     fn providers(&self, resource: &GroupResource) -> &[Provider] {
         let named = |name: &GroupResource| self.resources.get(name);
-        let is_served = !resource.group.is_empty() || resource.resource != UNSERVED;
         match named(resource).or_else(|| wildcards(resource).iter().find_map(named)) {
-            Some(providers) if is_served => providers,
-            _ => const { &[Provider::Identity] },
+            Some(providers) => providers,
+            None => const { &[Provider::Identity] },
         }
     }
 
     /// Seals a value for its key in the store.
     pub(crate) fn seal(&self, resource: &GroupResource, store_key: &str, value: Bytes) -> Result<Bytes, Error> {
+        if stays_plain(resource) {
+            return Ok(value);
+        }
         let first = self.providers(resource).first().ok_or(ValueError::Unsealable);
         let sealed = first.and_then(|provider| provider.seal(store_key, value));
         sealed.map_err(|source| Error::Value { key: store_key.to_owned(), source })
@@ -112,6 +112,9 @@ impl Sealing {
 
     /// Opens a value of the store. Where there is a rule, one that is not sealed needs the provider `identity`.
     pub(crate) fn open(&self, resource: &GroupResource, store_key: &str, value: &Bytes) -> Result<Opened, Error> {
+        if stays_plain(resource) && !value.starts_with(SEALED) {
+            return Ok(Opened { value: value.clone(), stale: false });
+        }
         let mut source = if value.starts_with(SEALED) { ValueError::Sealed } else { ValueError::Plain };
         for (index, provider) in self.providers(resource).iter().enumerate() {
             match provider.open(store_key, value) {
@@ -122,6 +125,12 @@ impl Sealing {
         }
         Err(Error::Value { key: store_key.to_owned(), source })
     }
+}
+
+/// No rule seals the reservations of node ports: they are not served, so nobody could move them to a new key. Those that an
+/// earlier release has sealed are opened as any value.
+fn stays_plain(resource: &GroupResource) -> bool {
+    resource.group.is_empty() && resource.resource == "rangeallocations"
 }
 
 /// The wildcards that cover a resource, the narrower first.

@@ -39,8 +39,16 @@ fn the_narrowest_rule_counts() {
     assert!(seal(&rules, "apps", "deployments").starts_with(b"k8s:enc:aesgcm:v1:b:"));
     assert!(seal(&rules, "batch", "jobs").starts_with(b"k8s:enc:aesgcm:v1:c:"));
     assert_eq!(seal(&rules[..2], "batch", "jobs"), "{}");
-    let reservation = crate::allocator::reservation_kind(trireme_kinds::Registry::builtin()).unwrap();
-    assert_eq!(seal(&rules, &reservation.group, &reservation.plural), "{}");
+}
+
+#[test]
+fn reservations_are_not_sealed_but_opened() {
+    let sealing = parse(&[rule(&["*.*"], "a")]).unwrap();
+    let reservations = crate::allocator::reservation_kind(trireme_kinds::Registry::builtin()).unwrap().group_resource();
+    assert_eq!(sealing.seal(&reservations, "/k", PLAIN).unwrap(), "{}");
+    for stored in [PLAIN, sealing.seal(&GroupResource::new("", "pods"), "/k", PLAIN).unwrap()] {
+        assert_eq!(sealing.open(&reservations, "/k", &stored).unwrap().value, "{}");
+    }
 }
 
 #[test]

@@ -1,5 +1,8 @@
 //! What is wrong with iSCSI volumes.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
 use trireme_machinery::field::{self, ErrorList};
 
 use crate::check::Node;
@@ -26,28 +29,12 @@ pub(super) fn iscsi(source: &Node<'_>, no_prefix: &str, errors: &mut ErrorList) 
 
 /// What is wrong with the name of an iSCSI node.
 fn qualified_name<'a>(name: &str, no_prefix: &'a str) -> Option<&'a str> {
-    let hex =
-        |text: &str, lengths: &[usize]| lengths.contains(&text.len()) && text.bytes().all(|b| b.is_ascii_hexdigit());
-    let valid = if let Some(rest) = name.strip_prefix("iqn") {
-        is_iqn(rest)
-    } else if let Some(rest) = name.strip_prefix("eui") {
-        rest.strip_prefix('.').is_some_and(|d| hex(d, &[16]))
-    } else if let Some(rest) = name.strip_prefix("naa") {
-        rest.strip_prefix('.').is_some_and(|d| hex(d, &[16, 32]))
-    } else {
+    static NAME: LazyLock<Option<Regex>> = LazyLock::new(|| {
+        let iqn = r"iqn\.[0-9]{4}-[0-9]{2}\.[[:alnum:].-]+:[^,;*&$|\s]+";
+        Regex::new(&format!("^({iqn}|eui.[[:alnum:]]{{16}}|naa.[[:alnum:]]{{32}})$")).ok()
+    });
+    if !["iqn", "eui", "naa"].iter().any(|prefix| name.starts_with(prefix)) {
         return Some(no_prefix);
-    };
-    (!valid).then_some("must be valid format")
-}
-
-/// `.2026-01.com.example:anything`
-fn is_iqn(rest: &str) -> bool {
-    let Some(rest) = rest.strip_prefix('.') else { return false };
-    let Some((date, naming)) = rest.split_once('.') else { return false };
-    let Some((year, month)) = date.split_once('-') else { return false };
-    let digits = |text: &str, count| text.len() == count && text.bytes().all(|b| b.is_ascii_digit());
-    let authority = naming.split(':').next().unwrap_or_default();
-    let labels_fine =
-        authority.split('.').all(|l| !l.is_empty() && l.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-'));
-    digits(year, 4) && digits(month, 2) && labels_fine
+    }
+    (!NAME.as_ref()?.is_match(name)).then_some("must be valid format")
 }

@@ -9,10 +9,36 @@ use super::types::{ONE_TYPE, TYPES};
 use crate::check::Node;
 use crate::core::pod_spec::paths::no_backsteps;
 
+/// The order in which its sources are looked at, which is not that of a Pod's.
+const ORDER: [&str; 22] = [
+    "hostPath",
+    "gcePersistentDisk",
+    "awsElasticBlockStore",
+    "glusterfs",
+    "flocker",
+    "nfs",
+    "rbd",
+    "quobyte",
+    "cephfs",
+    "iscsi",
+    "cinder",
+    "fc",
+    "flexVolume",
+    "azureFile",
+    "vsphereVolume",
+    "photonPersistentDisk",
+    "portworxVolume",
+    "azureDisk",
+    "scaleIO",
+    "local",
+    "storageos",
+    "csi",
+];
+
 /// Of the sources of a PersistentVolume, of which it has one. `name` is the volume's.
 pub(crate) fn persistent_sources(spec: &Node<'_>, name: &str, has_affinity: bool, errors: &mut ErrorList) {
     let mut found = false;
-    for (key, said, too_many) in TYPES {
+    for &(key, said, too_many) in ORDER.iter().filter_map(|key| TYPES.iter().find(|ty| ty.0 == *key)) {
         let Some(source) = spec.given(key) else { continue };
         if found && key != "flexVolume" {
             errors.push(field::forbidden(&spec.path.child(too_many), ONE_TYPE));

@@ -203,3 +203,16 @@ async fn what_does_not_hold_changes_nothing() {
         assert_eq!(data, expected, "{name}");
     }
 }
+
+#[tokio::test]
+async fn a_policy_is_asked_again_after_its_own_change() {
+    let append = configuration("Object{data: {'a': object.data.a + '+'}}");
+    let spec = json!({"mutations": [append], "reinvocationPolicy": "IfNeeded"});
+    let plugin = plugin(policy("Mutating", "p", spec, json!({})).to_vec());
+    let mut write = Write::by_admin(map("x", json!({"a": "1"})));
+    let mut attributes = write.attributes();
+    plugin.mutate(&mut attributes).await.unwrap();
+    attributes.reinvocation.is_second = true;
+    plugin.mutate(&mut attributes).await.unwrap();
+    assert_eq!(write.object["data"]["a"], "1++");
+}

@@ -4,14 +4,16 @@
 //! All rules of a request share one budget. What an update leaves as it was is not held against it: its broken rules are
 //! warnings, unless they compare with the old value.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use serde_json::Value;
 use trireme_cel::{Error, Interrupt, Meter, Program, Value as Cel, limit};
 use trireme_machinery::field::{self, ErrorList, ErrorType};
 use trireme_machinery::path::Path;
 
-use crate::apiextensions::{Compiled, Declared, Props, Rule, bind};
+use super::bind::bind;
+use super::{Compiled, Declared};
+use crate::apiextensions::{Props, Rule, ratcheting};
 
 /// The longest message that an expression may make, in bytes.
 const MAX_MESSAGE: usize = 5 * 1024;
@@ -21,7 +23,7 @@ const UNCHECKED: &str = "some validation rules were not checked because the obje
 
 /// The rules of a value and of its parts.
 #[derive(Debug, Default)]
-pub(super) struct Rules {
+pub(crate) struct Rules {
     own: Vec<Ready>,
     /// Of the elements of a list, or of the values of a map.
     each: Option<Box<Rules>>,
@@ -42,15 +44,34 @@ struct Before<'a> {
     value: Option<&'a Value>,
     /// Whether the value, or the next thing around it that has an old value, did not change.
     same: bool,
+    /// Whether that is looked for at all.
+    ratchets: bool,
 }
 
 impl Rules {
     /// The rules of a schema; none if it has none.
-    pub(super) fn new(props: &Props) -> Option<Self> {
+    pub(crate) fn new(props: &Props) -> Option<Self> {
+        Self::compile(props, true)
+    }
+
+    /// The rules that the default of a schema breaks, when it stays or when it is new. All defaults share one `meter`.
+    pub(crate) fn check_default(props: &Props, default: &Value, at: &Path, meter: &mut Meter) -> ErrorList {
+        let Some(rules) = Self::compile(props, props.embedded) else { return ErrorList::new() };
+        let mut checker = Checker::new(std::mem::replace(meter, Meter::new(0)), None, false);
+        for value in [Some(default), None] {
+            if checker.errors.is_empty() {
+                _ = checker.value(&rules, props, default, Before { value, same: false, ratchets: false }, at);
+            }
+        }
+        *meter = checker.meter;
+        checker.errors
+    }
+
+    fn compile(props: &Props, is_resource: bool) -> Option<Self> {
         if props.all().iter().all(|props| props.rules.is_empty()) {
             return None;
         }
-        Self::of(props, Declared::new(props, true, "selfType").as_ref())
+        Self::of(props, Declared::new(props, is_resource, "selfType").as_ref())
     }
 
     fn of(props: &Props, declared: Option<&Declared>) -> Option<Self> {
@@ -76,7 +97,7 @@ impl Rules {
     }
 
     /// What an object breaks. `errors` is what is wrong with it already: some of that makes it pointless to ask.
-    pub(super) fn check(
+    pub(crate) fn check(
         &self,
         props: &Props,
         object: &Value,
@@ -95,7 +116,7 @@ impl Rules {
     }
 
     /// The rules that are broken where an update changes nothing. No others are run: [`Self::check`] has let them pass.
-    pub(super) fn warnings(
+    pub(crate) fn warnings(
         &self,
         props: &Props,
         object: &Value,
@@ -113,9 +134,8 @@ impl Rules {
         only_warns: bool,
         interrupt: Option<&Interrupt>,
     ) -> Checker {
-        let (meter, interrupt) = (Meter::new(limit::REQUEST), interrupt.cloned().unwrap_or_default());
-        let mut checker = Checker { meter, interrupt, errors: ErrorList::new(), warnings: Vec::new(), only_warns };
-        let before = Before { value: old, same: old == Some(object) };
+        let mut checker = Checker::new(Meter::new(limit::REQUEST), interrupt, only_warns);
+        let before = Before { value: old, same: ratcheting::is_unchanged(props, object, old), ratchets: true };
         // An error here only says that the budget or the time is spent, and it is told already.
         _ = checker.value(self, props, object, before, &Path::nil());
         checker
@@ -135,6 +155,11 @@ struct Checker {
 }
 
 impl Checker {
+    fn new(meter: Meter, interrupt: Option<&Interrupt>, only_warns: bool) -> Self {
+        let interrupt = interrupt.cloned().unwrap_or_default();
+        Self { meter, interrupt, errors: ErrorList::new(), warnings: Vec::new(), only_warns }
+    }
+
     fn value(&mut self, rules: &Rules, props: &Props, value: &Value, old: Before<'_>, at: &Path) -> Result<(), Spent> {
         if value.is_null() {
             return Ok(());
@@ -143,19 +168,18 @@ impl Checker {
         match value {
             Value::Array(items) => {
                 let Some((rules, item_props)) = rules.each.as_deref().zip(props.item()) else { return Ok(()) };
-                let known = old.items(props);
-                for (index, item) in items.iter().enumerate() {
-                    let old = old.item(props, &known, item);
+                for (index, (item, was)) in ratcheting::correlate(props, items, old.value).enumerate() {
+                    let old = old.part(item_props, item, was);
                     self.value(rules, item_props, item, old, &at.index(index))?;
                 }
             }
             Value::Object(fields) => {
                 for (name, value) in fields {
-                    let old = old.field(name, value);
+                    let was = old.value.and_then(|old| old.get(name));
                     if let Some((rules, props)) = rules.fields.get(name).zip(props.properties.get(name)) {
-                        self.value(rules, props, value, old, &at.child(name))?;
+                        self.value(rules, props, value, old.part(props, value, was), &at.child(name))?;
                     } else if let Some((rules, props)) = rules.each.as_deref().zip(props.additional()) {
-                        self.value(rules, props, value, old, &at.key(name))?;
+                        self.value(rules, props, value, old.part(props, value, was), &at.key(name))?;
                     }
                 }
             }
@@ -264,8 +288,10 @@ fn broken(rule: &Rule, props: &Props, value: &Value, at: &Path, message: Option<
         "" => format!("failed rule: {}", name(rule)),
         message => message.to_owned(),
     });
-    let path = rule.field_path.trim_start_matches('.');
-    let at = if path.is_empty() { at.clone() } else { at.child(path) };
+    let at = match props.find(&rule.field_path, true) {
+        Ok((_, path)) if !path.is_nil() => at.child(&path.to_string()),
+        _ => at.clone(),
+    };
     let error = match rule.reason.as_deref() {
         Some("FieldValueForbidden") => return field::forbidden(&at, detail),
         Some("FieldValueRequired") => return field::required(&at, detail),
@@ -276,46 +302,10 @@ fn broken(rule: &Rule, props: &Props, value: &Value, at: &Path, message: Option<
     if matches!(props.ty.as_str(), "object" | "array") { error.without_value() } else { error }
 }
 
-/// The elements of a list by what they are known by, the first of equal ones: a list may be as long as a body allows.
-type Known<'a> = HashMap<Vec<Option<&'a Value>>, &'a Value>;
-
-/// What an element is known by: its keys, or in a set itself. In other lists nothing is.
-fn identity<'v>(props: &Props, item: &'v Value) -> Option<Vec<Option<&'v Value>>> {
-    match props.list_type.as_deref() {
-        Some("map") => Some(props.list_map_keys.iter().map(|key| item.get(key)).collect()),
-        Some("set") => Some(vec![Some(item)]),
-        _ => None,
-    }
-}
-
 impl<'a> Before<'a> {
-    /// The field as it was.
-    fn field(self, name: &str, now: &Value) -> Self {
-        self.part(self.value.and_then(|old| old.get(name)), now)
-    }
-
-    /// The elements as they were.
-    fn items(self, props: &Props) -> Known<'a> {
-        let mut known = Known::new();
-        for item in self.value.and_then(Value::as_array).into_iter().flatten() {
-            if let Some(by) = identity(props, item) {
-                known.entry(by).or_insert(item);
-            }
-        }
-        known
-    }
-
-    /// The element as it was: only lists with keys tell which that is; of a set it is known that it was there.
-    fn item(self, props: &Props, known: &Known<'a>, now: &Value) -> Self {
-        let found = identity(props, now).and_then(|by| known.get(&by).copied());
-        match props.list_type.as_deref() {
-            Some("map") => self.part(found, now),
-            _ => Self { value: None, same: self.same || found.is_some() },
-        }
-    }
-
-    fn part(self, value: Option<&'a Value>, now: &Value) -> Self {
-        Self { value, same: self.same || value == Some(now) }
+    /// A field or an element, as it is `now` and as it `was`.
+    fn part(self, props: &Props, now: &Value, was: Option<&'a Value>) -> Self {
+        Self { value: was, same: self.same || (self.ratchets && ratcheting::is_unchanged(props, now, was)), ..self }
     }
 }
 

@@ -5,11 +5,11 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use crate::apiextensions::{Child, Props};
+use super::props::{Child, Props};
 use crate::{NameRule, metadata};
 
 /// What is wrong with them.
-pub(super) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut ErrorList) {
+pub(crate) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut ErrorList) {
     match value {
         Value::Object(map) => {
             if props.embedded {

@@ -1,0 +1,41 @@
+//! What an update leaves as it was is not held against it
+//! ([ratcheting](https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-ratcheting)).
+//!
+//! Upstream: `CorrelatedObject` of `k8s.io/apiserver/pkg/cel/common`.
+
+use std::collections::HashMap;
+
+use serde_json::Value;
+
+use super::props::{Child, Props};
+
+/// Each item of a list with what it was in the `old` list. Only lists with keys tell that; of equal keys the first counts.
+pub(super) fn correlate<'a>(
+    props: &Props,
+    items: &'a [Value],
+    old: Option<&'a Value>,
+) -> impl Iterator<Item = (&'a Value, Option<&'a Value>)> {
+    let keys = &props.list_map_keys;
+    let identity = move |item: &'a Value| keys.iter().map(|key| item.get(key)).collect::<Vec<_>>();
+    let old = old.and_then(Value::as_array).filter(|_| !keys.is_empty());
+    let known: HashMap<_, _> = old.into_iter().flatten().rev().map(|item| (identity(item), item)).collect();
+    items.iter().map(move |item| (item, known.get(&identity(item)).copied()))
+}
+
+/// Whether a value is what it was. The order of a list with keys does not count, and a field without a schema counts as changed.
+pub(super) fn is_unchanged(props: &Props, value: &Value, old: Option<&Value>) -> bool {
+    match (value, old, props.item()) {
+        (Value::Object(fields), Some(Value::Object(before)), _) => {
+            fields.len() == before.len()
+                && fields.iter().all(|(key, value)| {
+                    let props = props.child(key).and_then(Child::props);
+                    props.is_some_and(|props| is_unchanged(props, value, before.get(key)))
+                })
+        }
+        (Value::Array(items), Some(Value::Array(before)), Some(item)) if !props.list_map_keys.is_empty() => {
+            items.len() == before.len()
+                && correlate(props, items, old).all(|(value, old)| is_unchanged(item, value, old))
+        }
+        _ => old == Some(value),
+    }
+}

@@ -1,0 +1,24 @@
+//! What clients are warned of in a Job or in a CronJob (upstream's `WarningsForJobSpec`).
+
+use serde_json::Value;
+use trireme_machinery::meta;
+
+use crate::check::Node;
+use crate::core::pod_warnings;
+
+const HUGE: &str = "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \
+                    Kubernetes might not be able to track completedIndexes when a big number of indexes fail";
+
+/// Of an object that is new or of a new generation, and of the `spec` of a Job in it.
+pub(super) fn of(object: &Value, old: Option<&Value>, spec: &Node<'_>) -> Vec<String> {
+    if old.is_some_and(|old| meta::generation(old) == meta::generation(object)) {
+        return Vec::new();
+    }
+    let mut warnings = Vec::from_iter(pod_warnings::of_name(object, old, "Pod names and hostnames"));
+    if spec.str("completionMode") == "Indexed" && spec.int("completions") > 100_000 && spec.int("parallelism") > 10_000
+    {
+        warnings.push(format!("{}: {HUGE}", spec.path));
+    }
+    warnings.extend(pod_warnings::of(&spec.get("template")));
+    warnings
+}

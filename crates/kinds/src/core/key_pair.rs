@@ -1,0 +1,53 @@
+//! Why a certificate and a key can't serve TLS together, in the words of Go's `tls.X509KeyPair`.
+
+use x509_parser::pem::Pem;
+use x509_parser::public_key::PublicKey;
+
+const CERTIFICATE: &str = "CERTIFICATE";
+const KEY: &str = "PRIVATE KEY";
+const SKIPPED: &str = "after skipping PEM blocks of the following types";
+
+/// Checks two PEM files. Nothing is computed: a private key is compared by the public key that it carries, if it has one.
+pub(super) fn check(certificates: &[u8], keys: &[u8]) -> Result<(), String> {
+    let [certificates, keys] =
+        [certificates, keys].map(|file| Vec::from_iter(Pem::iter_from_buffer(file).map_while(Result::ok)));
+    let leaf =
+        certificates.iter().find(|block| block.label == CERTIFICATE).ok_or_else(|| no_certificate(&certificates))?;
+    let key = &keys.iter().find(|block| block.label.ends_with(KEY)).ok_or_else(|| no_key(&keys))?.contents;
+    let leaf = leaf.parse_x509().map_err(|_| "x509: malformed certificate")?;
+    let carries = |public: &[u8]| !public.is_empty() && key.windows(public.len()).any(|part| part == public);
+    let fits = match leaf.public_key().parsed() {
+        Ok(PublicKey::RSA(public)) => carries(public.modulus),
+        // The secret is half as long as the point, which is optional beside it.
+        Ok(PublicKey::EC(point)) => key.len() < point.data().len() * 3 / 2 || carries(point.data()),
+        _ => true,
+    };
+    if fits { Ok(()) } else { Err("tls: private key does not match public key".to_owned()) }
+}
+
+fn no_certificate(blocks: &[Pem]) -> String {
+    let what = match blocks {
+        [] => "any PEM data in certificate input",
+        [only] if only.label.ends_with(KEY) => {
+            "certificate PEM data in certificate input, but did find a private key; PEM inputs may have been switched"
+        }
+        _ => &format!("{CERTIFICATE:?} PEM block in certificate input {SKIPPED}: [{}]", labels(blocks)),
+    };
+    format!("tls: failed to find {what}")
+}
+
+fn no_key(blocks: &[Pem]) -> String {
+    let why = match blocks {
+        [] => "failed to find any PEM data in key input",
+        [only] if only.label == CERTIFICATE => "found a certificate rather than a key in the PEM for the private key",
+        _ => &format!(
+            "failed to find PEM block with type ending in {KEY:?} in key input {SKIPPED}: [{}]",
+            labels(blocks)
+        ),
+    };
+    format!("tls: {why}")
+}
+
+fn labels(blocks: &[Pem]) -> String {
+    Vec::from_iter(blocks.iter().map(|block| block.label.as_str())).join(" ")
+}

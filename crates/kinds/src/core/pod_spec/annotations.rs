@@ -1,0 +1,99 @@
+//! What is wrong with annotations that mean something for a Pod's spec (upstream's `ValidatePodSpecificAnnotations`).
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::go;
+use trireme_machinery::path::Path;
+
+use super::paths::local_path;
+use super::shared::containers;
+use crate::check::Node;
+
+/// With the name of a container, the annotation that named its AppArmor profile before there was a field for it.
+pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+/// The same of its seccomp profile.
+pub(crate) const SECCOMP_OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
+/// The annotation that named the seccomp profile of the whole Pod.
+pub(crate) const SECCOMP_OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
+const LOCALHOST: &str = "localhost/";
+
+/// Of those of a Pod.
+pub(crate) fn of_pod(pod: &Value, errors: &mut ErrorList) {
+    let annotations = Node::of(pod, "metadata").get("annotations");
+    validate(annotations.value, &Node::of(pod, "spec"), &annotations.path, errors);
+}
+
+/// Of those of a Pod or of a template.
+pub(super) fn validate(annotations: &Value, spec: &Node<'_>, at: &Path, errors: &mut ErrorList) {
+    const MIRROR: &str = "kubernetes.io/config.mirror";
+    const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+    if let Some(mirror) = annotations[MIRROR].as_str()
+        && spec.is_empty("nodeName")
+    {
+        errors.push(field::invalid(&at.key(MIRROR), mirror, "must set spec.nodeName if mirror pod annotation is set"));
+    }
+    if let Some(cost) = annotations[DELETION_COST].as_str()
+        && (cost.parse::<i32>().is_err() || cost.starts_with('+') || (cost.len() > 1 && cost.starts_with('0')))
+    {
+        errors.push(field::invalid(&at.key(DELETION_COST), cost, "must be a 32bit integer"));
+    }
+    profiles(annotations, spec, at, errors);
+}
+
+fn profiles(annotations: &Value, spec: &Node<'_>, at: &Path, errors: &mut ErrorList) {
+    let Some(annotations) = annotations.as_object() else { return };
+    let names: HashSet<&str> = containers(spec).iter().map(|container| container.str("name")).collect();
+    for (key, profile) in annotations {
+        let profile = profile.as_str().unwrap_or_default();
+        if key == SECCOMP_OF_POD || key.starts_with(SECCOMP_OF_CONTAINER) {
+            if let Some(file) = profile.strip_prefix(LOCALHOST) {
+                local_path(file, &at.child(key), errors);
+            } else if !matches!(profile, "runtime/default" | "docker/default" | "unconfined") {
+                errors.push(field::invalid(&at.child(key), profile, "must be a valid seccomp profile"));
+            }
+        } else if let Some(container) = key.strip_prefix(APP_ARMOR) {
+            if !names.contains(container) {
+                errors.push(field::invalid(&at.key(key), container, "container not found"));
+            }
+            if !matches!(profile, "" | "runtime/default" | "unconfined") && !profile.starts_with(LOCALHOST) {
+                let why = format!("invalid AppArmor profile name: {}", go::quote(profile));
+                errors.push(field::invalid(&at.key(key), profile, why));
+            }
+        }
+    }
+}
+
+/// A profile that is named by an annotation and by a field is the same in both.
+pub(super) fn match_fields(annotations: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
+    if annotations.is_null() {
+        return;
+    }
+    let of_pod = spec.get("securityContext");
+    errors.extend(mismatch("seccomp", &annotations[SECCOMP_OF_POD], &of_pod.get("seccompProfile")));
+    for container in containers(spec) {
+        let annotation = |prefix: &str| &annotations[format!("{prefix}{}", container.str("name"))];
+        let own = container.get("securityContext");
+        errors.extend(mismatch("seccomp", annotation(SECCOMP_OF_CONTAINER), &own.get("seccompProfile")));
+        if spec.value["os"]["name"] != "windows" {
+            let mut profile = own.get("appArmorProfile");
+            if profile.value.is_null() {
+                profile.value = &of_pod.value["appArmorProfile"];
+            }
+            errors.extend(mismatch("apparmor", annotation(APP_ARMOR), &profile));
+        }
+    }
+}
+
+fn mismatch(module: &str, annotation: &Value, profile: &Node<'_>) -> Option<field::Error> {
+    let annotation = annotation.as_str()?;
+    let (key, what) = match (profile.str("type"), annotation.strip_prefix(LOCALHOST)) {
+        ("Unconfined", _) if annotation != "unconfined" => ("type", "type"),
+        ("RuntimeDefault", _) if !matches!(annotation, "runtime/default" | "docker/default") => ("type", "type"),
+        ("Localhost", None) => ("type", "type"),
+        ("Localhost", Some(file)) if profile.value["localhostProfile"] != file => ("localhostProfile", "profile"),
+        _ => return None,
+    };
+    Some(field::forbidden(&profile.path.child(key), format!("{module} {what} in annotation and field must match")))
+}

@@ -1,0 +1,121 @@
+//! From the text of a path to its steps.
+
+use serde_json::Value;
+
+use super::{JsonPath, Step};
+
+const FILTER: &str = "[?(";
+const OPERATORS: [char; 4] = ['!', '<', '>', '='];
+const QUOTES: [char; 2] = ['"', '\''];
+/// What ends a name.
+const TERMINATORS: &[char] = &[' ', '\t', '\r', '\n', '.', ',', '[', ']', '$', '@', '{', '}'];
+
+impl JsonPath {
+    /// None if the text is no path.
+    pub(in crate::custom) fn parse(mut text: &str) -> Option<Self> {
+        let mut steps = Vec::new();
+        loop {
+            text = text.trim_start_matches([' ', '@', '$']);
+            // Behind a brace a template would go on, of which a column shows nothing.
+            if text.is_empty() || text.starts_with('}') {
+                return Some(Self(steps));
+            }
+            let (next, rest) = step(text, matches!(steps.last(), Some(Step::Descent)))?;
+            steps.push(next);
+            text = rest;
+        }
+    }
+}
+
+/// The step that a text begins with, and the rest.
+fn step(text: &str, follows_descent: bool) -> Option<(Step, &str)> {
+    if let Some(rest) = text.strip_prefix("..") {
+        return (!follows_descent).then_some((Step::Descent, rest));
+    }
+    if let Some(rest) = text.strip_prefix(FILTER) {
+        return filter(rest);
+    }
+    let is_word = |c: char| c == '_' || c.is_alphanumeric();
+    match text.chars().next()? {
+        '.' => Some(field(&text[1..])),
+        '[' => {
+            let (inside, rest) = text[1..].split_once(']')?;
+            let members = inside.split(',').map(|member| subscript(member.trim_matches(' ')));
+            Some((Step::Union(members.collect::<Option<_>>()?), rest))
+        }
+        '"' | '\'' => quoted(text).map(|(string, rest)| (Step::Literal(string.into()), rest)),
+        first if follows_descent && is_word(first) => Some(field(text)),
+        '+' | '-' | '0'..='9' => {
+            let rest = text[1..].trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
+            let digits = text.strip_suffix(rest)?;
+            let number = digits.parse::<i64>().map(Value::from).or_else(|_| digits.parse::<f64>().map(Value::from));
+            Some((Step::Literal(number.ok()?), rest))
+        }
+        first if is_word(first) => {
+            let (word, rest) = until(text, TERMINATORS);
+            Some((word.parse().map(Value::Bool).map_or(Step::Identifier, Step::Literal), rest))
+        }
+        _ => None,
+    }
+}
+
+fn field(text: &str) -> (Step, &str) {
+    let (name, rest) = until(text, TERMINATORS);
+    (if name == "*" { Step::Wildcard } else { Step::Field(name.replace('\\', "")) }, rest)
+}
+
+/// What stands in brackets. A name in quotes is a path itself: its dots want escaping, too.
+fn subscript(text: &str) -> Option<JsonPath> {
+    if let Some(name) = text.strip_prefix('\'') {
+        return JsonPath::parse(&format!(".{}", name.strip_suffix('\'')?));
+    }
+    let bound = |text: &str| (!text.is_empty()).then(|| text.parse::<isize>()).transpose().ok();
+    let text = if text == "*" { ":" } else { text };
+    let (start, end, stride) = match text.split(':').map(bound).collect::<Option<Vec<_>>>()?[..] {
+        [Some(-1)] => (Some(-1), None, None),
+        [index] => (index, Some(index.unwrap_or(0).saturating_add(1)), None),
+        [start, end] => (start, end, None),
+        [start, end, stride] => (start, end, stride),
+        _ => return None,
+    };
+    Some(JsonPath(vec![Step::Slice { start: start.unwrap_or(0), end, stride: stride.unwrap_or(1) }]))
+}
+
+/// A filter ends at the first parenthesis outside of quotes, and so holds no other filter.
+fn filter(text: &str) -> Option<(Step, &str)> {
+    let mut rest = text;
+    loop {
+        (_, rest) = until(rest, &[')', '"', '\'']);
+        if !rest.starts_with(QUOTES) {
+            break;
+        }
+        (_, rest) = quoted(rest)?;
+    }
+    let condition = text.strip_suffix(rest).filter(|condition| !condition.contains(FILTER))?;
+    let (left, comparison) = until(condition, &OPERATORS);
+    let right = comparison.trim_start_matches(OPERATORS);
+    let comparison = match comparison.strip_suffix(right)? {
+        "" => None,
+        operator => Some((operator.to_owned(), JsonPath::parse(right)?)),
+    };
+    Some((Step::Filter(JsonPath::parse(left)?, comparison), rest.strip_prefix(")]")?))
+}
+
+/// The string that a text begins with, and the rest. Of Go's escapes it knows those that JSON has, and `\'`.
+fn quoted(text: &str) -> Option<(String, &str)> {
+    let quote = text.chars().next()?;
+    let (inside, rest) = until(text.strip_prefix(QUOTES)?, &[quote]);
+    let inside = if quote == '"' { inside.to_owned() } else { inside.replace("\\'", "'").replace('"', "\\\"") };
+    Some((serde_json::from_str(&format!("\"{inside}\"")).ok()?, rest.strip_prefix(quote)?))
+}
+
+/// Splits a text before the first of `ends` that no backslash escapes.
+fn until<'a>(text: &'a str, ends: &[char]) -> (&'a str, &'a str) {
+    let mut escaped = false;
+    let end = text.find(|c| {
+        let is_end = !escaped && ends.contains(&c);
+        escaped = !escaped && c == '\\';
+        is_end
+    });
+    text.split_at(end.unwrap_or(text.len()))
+}

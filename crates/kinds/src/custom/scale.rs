@@ -1,0 +1,63 @@
+//! What a custom resource has at the paths of its scale has to fit into a Scale: upstream's `ValidateScaleSpec` and
+//! `ValidateScaleStatus`.
+
+use serde_json::Value;
+use trireme_machinery::field::{self, Error};
+use trireme_machinery::go;
+use trireme_machinery::path::Path;
+
+use crate::ScalePaths;
+use crate::check::Node;
+
+/// The paths of a version of a definition, if it has a scale.
+pub(super) fn paths(version: &Node<'_>) -> Option<ScalePaths> {
+    version.get("subresources").given("scale").map(|scale| ScalePaths {
+        spec_replicas: scale.str("specReplicasPath").to_owned(),
+        status_replicas: scale.str("statusReplicasPath").to_owned(),
+        selector: Some(scale.str("labelSelectorPath").to_owned()).filter(|path| !path.is_empty()),
+    })
+}
+
+/// What does not fit into a Scale's `spec`.
+pub(super) fn validate_spec(paths: &ScalePaths, object: &Value) -> Option<Error> {
+    replicas(object, &paths.spec_replicas)
+}
+
+/// What does not fit into a Scale's `status`.
+pub(super) fn validate_status(paths: &ScalePaths, object: &Value) -> impl Iterator<Item = Error> {
+    let selector = |path: &str| Some(field::invalid(&Path::new(path), "", find(object, path, "string").err()?));
+    replicas(object, &paths.status_replicas).into_iter().chain(paths.selector.as_deref().and_then(selector))
+}
+
+fn replicas(object: &Value, path: &str) -> Option<Error> {
+    let (number, why) = match find(object, path, "int64").map(|found| found?.as_i64()) {
+        Err(why) => (0, why),
+        Ok(Some(number)) if number < 0 => (number, "should be a non-negative integer".to_owned()),
+        Ok(Some(number)) if number > i64::from(i32::MAX) => {
+            (number, format!("should be less than or equal to {}", i32::MAX))
+        }
+        Ok(_) => return None,
+    };
+    Some(field::invalid(&Path::new(path), &number, why))
+}
+
+/// The value at a path, if there is one; an error if it is not of the `wanted` type of Go, or if the way leads through no object.
+fn find<'a>(object: &'a Value, path: &str, wanted: &str) -> Result<Option<&'a Value>, String> {
+    let mistyped = |path: &str, value: &Value, wanted: &str| {
+        format!(
+            "{path} accessor error: {} is of the type {}, expected {wanted}",
+            go::sprint(value),
+            go::type_name(value)
+        )
+    };
+    let (mut value, mut walked) = (object, String::new());
+    for key in path.split('.').skip(1) {
+        walked.extend([".", key]);
+        match value.get(key) {
+            Some(found) => value = found,
+            None if value.is_object() || value.is_null() => return Ok(None),
+            None => return Err(mistyped(&walked, value, "map[string]interface{}")),
+        }
+    }
+    if go::type_name(value) == wanted { Ok(Some(value)) } else { Err(mistyped(path, value, wanted)) }
+}

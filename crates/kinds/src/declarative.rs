@@ -1,0 +1,54 @@
+//! Rules that upstream declares by tags on its types (`api/validate`): they are worded otherwise than its handwritten ones.
+
+use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::names;
+
+use crate::check::{IMMUTABLE, Node, alike};
+
+const MAX_DRIVER: usize = 63;
+
+/// The field must be what it was; its value is not shown.
+pub(crate) fn immutable(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut ErrorList) {
+    if !alike(&new.value[key], &old.value[key]) {
+        errors.push(field::invalid(&new.path.child(key), &(), IMMUTABLE));
+    }
+}
+
+/// The field must name a driver: a short subdomain in any case.
+pub(crate) fn driver(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
+    if !parent.required(key, errors) {
+        return;
+    }
+    let name = parent.str(key);
+    if name.chars().count() > MAX_DRIVER {
+        let detail = format!("may not be more than {MAX_DRIVER} characters");
+        errors.push(field::Error { detail, ..field::too_long(&parent.path.child(key), MAX_DRIVER) });
+    }
+    for why in names::is_long_name(&name.to_ascii_lowercase()) {
+        let caseless =
+            why.replace("a lowercase", "an").replace("lower case ", "").replace("'example.com'", "'Example.com'");
+        parent.invalid(key, caseless, errors);
+    }
+}
+
+/// Exactly one of the `members` must be given.
+pub(crate) fn union(parent: &Node<'_>, members: &[&str], errors: &mut ErrorList) {
+    let given: Vec<&str> = members.iter().copied().filter(|member| parent.has(member)).collect();
+    let (shown, how) = match given.len() {
+        0 => (String::new(), "one"),
+        1 => return,
+        _ => (format!("{{{}}}", given.join(", ")), "exactly one"),
+    };
+    errors.push(field::invalid(&parent.path, &shown, format!("must specify {how} of: `{}`", members.join("`, `"))));
+}
+
+/// What is wrong with the name of a resource like `example.com/gpu`.
+pub(crate) fn is_extended_resource(name: &str) -> Vec<String> {
+    let rules = [
+        (!name.contains('/'), "a name must be a domain-prefixed path, such as 'example.com/my-prop'"),
+        (name.contains("kubernetes.io/"), r#"must not have "kubernetes.io/" domain"#),
+        (name.starts_with("requests."), r#"must not have "requests." prefix"#),
+    ];
+    let broken = rules.into_iter().filter(|(is_broken, _)| *is_broken).map(|(_, why)| why.to_owned());
+    broken.chain(names::is_qualified_name(&format!("requests.{name}"))).collect()
+}

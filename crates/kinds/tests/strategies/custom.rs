@@ -1,0 +1,110 @@
+//! Definitions and their custom resources. What is expected is what kube-apiserver 1.37.2 answers to such schemas.
+
+use serde_json::{Value, json};
+use trireme_kinds::custom;
+
+use super::{Written, context, create, holding};
+use crate::validation::with;
+
+/// A definition whose objects have a `spec` of this schema.
+fn define(spec: &Value) -> Written {
+    let version = json!({
+        "name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": object(json!({"spec": spec}))},
+        "subresources": {"scale": {"specReplicasPath": ".spec.r", "statusReplicasPath": ".status.r", "labelSelectorPath": ".spec.s"}},
+    });
+    let spec =
+        json!({"group": "a.io", "scope": "Cluster", "names": {"plural": "ws", "kind": "W"}, "versions": [version]});
+    create("CustomResourceDefinition", json!({"metadata": {"name": "ws.a.io"}, "spec": spec}))
+}
+
+/// What is wrong with a `spec` of this schema that takes the place of an `old` one.
+fn mistakes(schema: &Value, new: Value, old: Value) -> String {
+    let mut definition = define(schema).accepted().object;
+    definition["status"] =
+        json!({"acceptedNames": definition["spec"]["names"], "conditions": holding(&["Established"])});
+    let [new, old] = [new, old].map(|spec| json!({"metadata": {"name": "w", "resourceVersion": "1"}, "spec": spec}));
+    let errors = custom::define(&definition).unwrap().stored.validate_subresource("", &new, &old, &context());
+    errors.iter().map(ToString::to_string).collect()
+}
+
+fn object(properties: Value) -> Value {
+    json!({"type": "object", "properties": properties})
+}
+
+fn ruled(schema: Value, rule: &str) -> Value {
+    with(&schema, &json!({"x-kubernetes-validations": [{"rule": rule}]}))
+}
+
+fn embedded(more: Value) -> Value {
+    with(
+        &json!({"type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true}),
+        &more,
+    )
+}
+
+#[test]
+fn defaults_keep_the_rules_of_their_schema() {
+    let zero = |rule| define(&ruled(json!({"type": "integer", "default": 0}), rule));
+    zero("self == oldSelf").accepted();
+    zero("self > 1").refused("default: Invalid value: 0: failed rule: self > 1");
+    zero("self > oldSelf").refused("failed rule");
+    define(&embedded(json!({"default": {"apiVersion": "v1"}}))).refused("default.kind: Required value");
+    define(&embedded(object(json!({"metadata": {"type": "object", "default": {"labels": {"a": "b"}}}})))).accepted();
+}
+
+#[test]
+fn names_and_parts_of_texts_are_cheap() {
+    define(&ruled(embedded(json!({})), "self.metadata.name.contains(self.metadata.name)")).accepted();
+    define(&ruled(json!({"type": "string", "maxLength": 30}), "self.split('/')[0].matches('a+')")).accepted();
+}
+
+#[test]
+fn rules_name_reserved_words_and_see_no_nulls() {
+    let schema = ruled(object(json!({"namespace": {"type": "string", "nullable": true}})), "has(self.namespace)");
+    assert_eq!(mistakes(&schema, json!({"namespace": "a"}), json!({})), "");
+    assert_eq!(
+        mistakes(&schema, json!({"namespace": null}), json!({})),
+        "spec: Invalid value: failed rule: has(self.namespace)"
+    );
+}
+
+#[test]
+fn values_are_judged_in_the_words_of_upstream() {
+    let mut pointing =
+        ruled(object(json!({"m": {"type": "object", "additionalProperties": {"type": "string"}}})), "false");
+    pointing["x-kubernetes-validations"][0]["fieldPath"] = ".m['q.r']".into();
+    for (key, schema, value, why) in [
+        ("r", json!({"type": "string"}), json!("a"), ".spec.r accessor error: a is of the type string, expected int64"),
+        ("s", json!({"type": "integer"}), json!(1), ".spec.s accessor error: 1 is of the type int64, expected string"),
+        (
+            "a",
+            json!({"type": "object", "additionalProperties": false}),
+            json!({"b": 1}),
+            "spec.a.b in body is a forbidden property",
+        ),
+        ("a", json!({"type": "integer", "maximum": 1e7}), json!(10_000_001), "less than or equal to 10000000"),
+        ("a", json!({"type": "string", "format": "date"}), json!(1), r#"must be of type date: "int64""#),
+        ("a", pointing, json!({}), "spec.a.m[q.r]: Invalid value: failed rule: false"),
+    ] {
+        let found = mistakes(&object(json!({key: schema})), json!({key: value}), json!({}));
+        assert!(found.ends_with(why), "{found}");
+    }
+}
+
+#[test]
+fn patterns_have_the_escapes_of_go() {
+    let schema = object(json!({"a": {"type": "string", "pattern": r"^\<\Q(.\E\012$"}}));
+    assert_eq!(mistakes(&schema, json!({"a": "<(.\n"}), json!({})), "");
+}
+
+#[test]
+fn only_lists_with_keys_stay_the_same_in_another_order() {
+    let reordered = |list: Value, a: Value, b: Value| {
+        mistakes(&object(json!({"l": list})), json!({"l": [b, a]}), json!({"l": [a, b]}))
+    };
+    let item = json!({"type": "object", "required": ["k"], "properties": {"k": {"type": "string"}}});
+    let keyed = json!({"type": "array", "items": item, "maxItems": 1, "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["k"]});
+    assert_eq!(reordered(ruled(keyed, "size(self) < 2"), json!({"k": "a"}), json!({"k": "b"})), "");
+    let set = json!({"type": "array", "items": ruled(json!({"type": "integer"}), "self > 4"), "x-kubernetes-list-type": "set"});
+    assert_eq!(reordered(set, json!(1), json!(9)), "spec.l[1]: Invalid value: 1: failed rule: self > 4");
+}

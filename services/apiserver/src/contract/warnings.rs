@@ -1,0 +1,59 @@
+//! The warnings of a request. They travel as headers, of which clients and proxies take only so many: the limits are those of
+//! upstream's `filters.WithWarningRecorder`.
+
+use std::collections::HashSet;
+
+/// When all warnings together have more characters, each is truncated; when they still have, no more are taken.
+const TOTAL: usize = 4096;
+/// The characters of a truncated warning.
+const TRUNCATED: usize = 256;
+
+/// Warnings in the order in which they came, each once.
+#[derive(Debug, Default)]
+pub(super) struct Warnings {
+    seen: HashSet<String>,
+    texts: Vec<String>,
+    /// The characters of all texts as they came, and of all as they would be truncated.
+    whole: usize,
+    truncated: usize,
+}
+
+impl Warnings {
+    /// Adds one, if there is room.
+    pub(super) fn add(&mut self, text: String) {
+        let is_full = self.whole > TOTAL && self.truncated >= TOTAL;
+        if is_full || text.is_empty() || !self.seen.insert(text.clone()) {
+            return;
+        }
+        let length = text.chars().count();
+        self.whole += length;
+        self.truncated += length.min(TRUNCATED);
+        self.texts.push(text);
+    }
+
+    /// As they are sent.
+    pub(super) fn texts(&self) -> Vec<String> {
+        let most = if self.whole > TOTAL { TRUNCATED } else { TOTAL };
+        self.texts.iter().map(|text| text.chars().take(most).collect()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The lengths that are sent of so many warnings of one length, each given twice.
+    fn sent(count: usize, length: usize) -> Vec<usize> {
+        let mut warnings = Warnings::default();
+        (0..2 * count).for_each(|n| warnings.add(format!("{:é>length$}", n / 2)));
+        warnings.texts().iter().map(|text| text.chars().count()).collect()
+    }
+
+    #[test]
+    fn warnings_are_truncated_and_then_dropped() {
+        assert_eq!(sent(2, 2048), [2048; 2]);
+        assert_eq!(sent(3, 2048), [256; 3]);
+        assert_eq!(sent(100, 2048), [256; 16]);
+        assert_eq!(sent(100, 128), [128; 33]);
+    }
+}
