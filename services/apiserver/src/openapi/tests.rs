@@ -107,15 +107,34 @@ fn operations_say_what_kubectl_looks_for() {
 }
 
 #[test]
-fn swagger_is_one_document_in_parts() {
+fn swagger_is_upstreams() {
     let whole = api().make_whole(Form::Json);
     let got: Value = serde_json::from_slice(&whole.it.kept.bytes()).unwrap();
-    let Some(want) = golden("openapi.v2.json") else { return };
+    let Some(mut want) = golden("openapi.v2.json") else { return };
+    // Kubernetes counts these among the kinds of versions that it does not serve, too.
+    let served = group_versions(Registry::builtin());
+    for name in ["DeleteOptions", "WatchEvent"] {
+        let definition = &mut want["definitions"][format!("io.k8s.apimachinery.pkg.apis.meta.v1.{name}")];
+        let kinds = definition["x-kubernetes-group-version-kind"].as_array_mut().unwrap();
+        kinds.retain(|kind| {
+            served.iter().any(|(group, version)| kind["group"] == *group && kind["version"] == *version)
+        });
+    }
     assert_eq!((&got["swagger"], &got["info"]), (&want["swagger"], &want["info"]));
-    let definition = "io.k8s.api.apps.v1.Deployment";
-    assert_eq!(facts(&got["definitions"][definition]), facts(&want["definitions"][definition]));
-    let path = "/apis/apps/v1/namespaces/{namespace}/deployments/{name}";
-    for key in ["description", "consumes", "produces", "operationId"] {
-        assert_eq!(got["paths"][path]["patch"][key], want["paths"][path]["patch"][key], "{key}");
+    for part in ["definitions", "paths"] {
+        for (name, entry) in want[part].as_object().unwrap() {
+            assert_eq!(facts(&got[part][name]), facts(&in_place(entry, &want["parameters"])), "{name}");
+        }
+        assert_eq!(got[part].as_object().unwrap().len(), want[part].as_object().unwrap().len(), "{part}");
+    }
+}
+
+/// With the parameters that Kubernetes tells once where they are referred to.
+fn in_place(value: &Value, shared: &Value) -> Value {
+    match (value, value["$ref"].as_str().and_then(|target| target.strip_prefix("#/parameters/"))) {
+        (_, Some(name)) => shared[name].clone(),
+        (Value::Object(map), _) => map.iter().map(|(key, value)| (key.clone(), in_place(value, shared))).collect(),
+        (Value::Array(items), _) => items.iter().map(|item| in_place(item, shared)).collect(),
+        (other, _) => other.clone(),
     }
 }

@@ -78,6 +78,8 @@ impl Builtin {
     fn new(form: Form) -> Self {
         let kinds = Registry::builtin();
         let mut schemas = Schemas::new(kinds, Dialect::V2);
+        let sorted: BTreeSet<_> = group_versions(kinds).into_iter().collect();
+        sorted.iter().for_each(|(group, version)| schemas.share(group, version));
         let mut paths = Encoded::default();
         for root in roots::all(kinds) {
             root.add(&mut schemas, &mut paths);
