@@ -74,11 +74,10 @@ impl Audience {
 /// Counts events until the watch ends.
 async fn listen(_client: Client, mut events: Incoming, heard: Arc<Heard>, size: usize) {
     while let Some(Ok(frame)) = events.frame().await {
-        let lines = frame.data_ref().map_or(0, |data| data.iter().filter(|byte| **byte == b'\n').count());
-        for _ in 0..lines {
-            if (heard.events.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(size) {
-                heard.evenly.notify_one();
-            }
+        // An event is caused when all have the one before, so that its line ends where a frame does.
+        let is_whole = frame.data_ref().is_some_and(|data| data.ends_with(b"\n"));
+        if is_whole && (heard.events.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(size) {
+            heard.evenly.notify_one();
         }
     }
 }

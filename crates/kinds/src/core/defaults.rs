@@ -132,7 +132,9 @@ fn container(container: &mut Object) {
 
 /// An image without a tag or with `latest` is pulled always.
 fn pull_policy(image: &str) -> &'static str {
-    if tag(image).as_deref() == Some("latest") { "Always" } else { "IfNotPresent" }
+    // Most name another tag or a digest, and then it does not matter whether they are well-formed.
+    let is_pinned = image.rsplit('/').next().is_some_and(|last| last.contains(':') && !last.contains(":latest"));
+    if !is_pinned && tag(image).as_deref() == Some("latest") { "Always" } else { "IfNotPresent" }
 }
 
 /// The tag of an image reference: `latest` if it names neither tag nor digest, nothing if it is no reference.

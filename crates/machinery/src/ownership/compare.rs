@@ -34,20 +34,20 @@ impl Comparison {
     /// Two values of one element that differ; at least one is there.
     fn visit(
         &mut self,
-        element: Element,
+        element: &Element,
         ty: Typed<'_>,
         old: Option<&Value>,
         new: Option<&Value>,
         ignored: Ignored<'_>,
     ) {
-        if ignored.holds(&element) {
+        if ignored.holds(element) {
             return;
         }
         let mut below = Self::default();
-        let is_leaf = below.children(ty, old, new, ignored.below(&element));
+        let is_leaf = below.children(ty, old, new, ignored.below(element));
         let (added, removed) = (old.is_none(), old.is_some() && new.is_none());
-        self.modified.put(element.clone(), is_leaf && !added && !removed, below.modified);
-        self.removed.put(element.clone(), removed, below.removed);
+        self.modified.put(element, is_leaf && !added && !removed, below.modified);
+        self.removed.put(element, removed, below.removed);
         self.added.put(element, added, below.added);
     }
 
@@ -73,7 +73,7 @@ impl Comparison {
         for name in new.keys().chain(gone) {
             let (before, after) = (old.get(name), new.get(name));
             if let Some(child) = ty.child(name).filter(|_| before != after) {
-                self.visit(Element::field(name), child, before, after, ignored);
+                self.visit(&Element::field(name), child, before, after, ignored);
             }
         }
         is_replaced
@@ -95,7 +95,7 @@ impl Comparison {
             if before == after {
                 continue;
             }
-            let mut visit = |old, new| self.visit(element.clone(), list.of, old, new, ignored);
+            let mut visit = |old, new| self.visit(element, list.of, old, new, ignored);
             match (before, after) {
                 ([] | [_], [] | [_]) => visit(before.first().copied(), after.first().copied()),
                 // Items that stand more than once are one thing.

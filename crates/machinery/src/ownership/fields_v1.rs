@@ -7,7 +7,7 @@ use super::set::{Element, Set};
 /// Writes a set: `{"f:spec":{"f:replicas":{}}}`. A path that is a member and leads on holds a dot.
 pub(super) fn write(set: &Set) -> Value {
     let mut map = Map::new();
-    for element in &set.members {
+    for element in set.members.iter().filter(|element| set.children.get(*element).is_none_or(Set::is_empty)) {
         map.insert(name(element), Value::Object(Map::new()));
     }
     for (element, below) in set.children.iter().filter(|(_, below)| !below.is_empty()) {
@@ -80,7 +80,7 @@ fn ends(below: &Value) -> bool {
 
 fn name(element: &Element) -> String {
     match element {
-        Element::Field(field) => format!("f:{field}"),
+        Element::Field(field) => ["f:", field].concat(),
         Element::Value(value) => format!("v:{value}"),
         Element::Index(index) => format!("i:{index}"),
         Element::Key(pairs) => {

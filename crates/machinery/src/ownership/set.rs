@@ -71,12 +71,12 @@ impl Set {
     }
 
     /// Adds an element: whether its path ends here, and what lies below.
-    pub(super) fn put(&mut self, element: Element, is_member: bool, below: Self) {
+    pub(super) fn put(&mut self, element: &Element, is_member: bool, below: Self) {
         if !below.is_empty() {
             self.children.insert(element.clone(), below);
         }
         if is_member {
-            self.members.insert(element);
+            self.members.insert(element.clone());
         }
     }
 

@@ -92,7 +92,8 @@ pub struct Object {
     pub rest: Option<TypeId>,
     /// Only one of its other fields is given (`x-kubernetes-unions`): this field says which, and is empty if none does.
     pub union: Option<Box<str>>,
-    by_name: Vec<u16>,
+    /// The places of the fields, sorted by the [`fingerprint`] of their names.
+    by_name: Vec<(u32, u16)>,
     standing: Vec<u16>,
     defaulted: Vec<u16>,
     numbered: Vec<u16>,
@@ -250,6 +251,12 @@ impl Schema {
     }
 }
 
+/// The length of a name and the letters at its ends: they tell most fields apart without a comparison of texts.
+fn fingerprint(name: &str) -> u32 {
+    let letter = |letter: Option<u8>| u32::from(letter.unwrap_or(0));
+    (name.len() as u32) << 16 | letter(name.bytes().next()) << 8 | letter(name.bytes().next_back())
+}
+
 // === impl Object ===
 
 impl Object {
@@ -257,9 +264,9 @@ impl Object {
     pub fn new(mut fields: Vec<Field>) -> Self {
         // Kept for as long as the server runs.
         fields.shrink_to_fit();
-        let mut by_name: Vec<u16> = (0..u16::try_from(fields.len()).unwrap_or(u16::MAX)).collect();
+        let places = 0..u16::try_from(fields.len()).unwrap_or(u16::MAX);
         let those = |wanted: fn(&Field) -> bool| {
-            let mut those: Vec<u16> = by_name.iter().copied().filter(|i| wanted(&fields[*i as usize])).collect();
+            let mut those: Vec<u16> = places.clone().filter(|i| wanted(&fields[*i as usize])).collect();
             those.shrink_to_fit();
             those
         };
@@ -271,7 +278,9 @@ impl Object {
             field.proto_embedded.iter().copied().chain([field.proto_number])
         };
         numbered.sort_by(|a, b| place(a).cmp(place(b)));
-        by_name.sort_by(|a, b| fields[*a as usize].name.cmp(&fields[*b as usize].name));
+        let name = |at: u16| &*fields[usize::from(at)].name;
+        let mut by_name: Vec<(u32, u16)> = places.map(|at| (fingerprint(name(at)), at)).collect();
+        by_name.sort_by_key(|(print, at)| (*print, name(*at)));
         Self { fields, atomic: false, rest: None, union: None, by_name, standing, defaulted, numbered }
     }
 
@@ -282,8 +291,10 @@ impl Object {
 
     /// The place of the field of that name.
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
-        let at = self.by_name.binary_search_by(|i| (*self.fields[*i as usize].name).cmp(name)).ok()?;
-        Some(self.by_name[at].into())
+        let wanted = fingerprint(name);
+        let by_text = |at: u16| (*self.fields[usize::from(at)].name).cmp(name);
+        let found = self.by_name.binary_search_by(|(print, at)| print.cmp(&wanted).then_with(|| by_text(*at))).ok()?;
+        Some(self.by_name[found].1.into())
     }
 
     /// The fields that stand in every answer.
