@@ -31,7 +31,8 @@ pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
         },
         machine_id,
         running_in_user_namespace: None,
-        swap: swap.map(|capacity| NodeSwapStatus { capacity: Some(capacity) }),
+        // A capacity of zero is invalid: a node without swap says nothing of it.
+        swap: swap.filter(|capacity| *capacity > 0).map(|capacity| NodeSwapStatus { capacity: Some(capacity) }),
     }
 }
 
