@@ -55,6 +55,8 @@ fn the_component_at_fault_is_named() -> anyhow::Result<()> {
     let mut judge = Judge { cluster: &cluster, complaints: String::new() };
     cluster.apply(WEB)?;
     ready_pods(&cluster, "app=web", 2)?;
+    // The Deployment hears of its Pods a moment later, and until then the controllers are what it waits for.
+    cluster.kubectl("rollout status deployment/web --timeout=60s")?.ok()?;
     // Services remember their last spans only.
     traced(&cluster)?;
     cluster.apply(BROKEN)?;
