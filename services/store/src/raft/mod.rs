@@ -137,10 +137,15 @@ impl Node {
         let (reads, read) = mpsc::channel(reads::QUEUE);
         let (leases, asked) = mpsc::channel(lease::QUEUE);
         let receiving = tokio::sync::Mutex::new(());
+        let members = settings.members.len();
         let leaving = AtomicBool::new(false);
         let node =
             Self(Arc::new(Inner { settings, raft, log, outlet, peers, proposals, reads, leases, receiving, leaving }));
-        tasks.spawn_until_shutdown("proposer", OnPanic::Shutdown, proposer::run(node.raft().clone(), proposed));
+        tasks.spawn_until_shutdown(
+            "proposer",
+            OnPanic::Shutdown,
+            proposer::run(node.raft().clone(), members, proposed),
+        );
         tasks.spawn_until_shutdown("read-index", OnPanic::Shutdown, reads::run(node.raft().clone(), read));
         tasks.spawn_until_shutdown("lessor", OnPanic::Shutdown, lease::run(node.clone(), asked));
         tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().keep_log_short());

@@ -34,9 +34,10 @@ pub(super) struct Pending {
     pub(super) done: oneshot::Sender<Result<Committed>>,
 }
 
-/// Runs until the queue is closed.
-pub(super) async fn run(raft: Raft, mut queue: mpsc::Receiver<Pending>) {
-    let slots = Arc::new(Semaphore::new(UNDER_WAY));
+/// Runs until the queue is closed, in a cluster of so many members.
+pub(super) async fn run(raft: Raft, members: usize, mut queue: mpsc::Receiver<Pending>) {
+    // Alone, a second entry would only wait for the same disk, and keep later commands from joining it.
+    let slots = Arc::new(Semaphore::new(members.clamp(1, UNDER_WAY)));
     let mut kept: Option<Pending> = None;
     loop {
         let first = match kept.take() {
