@@ -1,6 +1,9 @@
 //! What is asked of the API servers, and the objects that are there to be asked for.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::LazyLock,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -115,8 +118,14 @@ fn pod_path(namespace: &str, name: &str) -> String {
     format!("{}/{name}", pods_path(namespace))
 }
 
-/// A Pod as a Deployment makes them: a program, and a proxy beside it.
+/// The Pod of this name. Printed once: what makes the load shares the cores with what is measured.
 fn pod(name: &str) -> Bytes {
+    static PRINTED: LazyLock<String> = LazyLock::new(|| template("$NAME").to_string());
+    PRINTED.replacen("$NAME", name, 1).into()
+}
+
+/// A Pod as a Deployment makes them: a program, and a proxy beside it.
+fn template(name: &str) -> Value {
     let container = |name: &str, port: u16| {
         let probe = json!({"httpGet": {"path": "/healthz", "port": port}, "periodSeconds": 10, "timeoutSeconds": 2});
         let variable = |number: usize| json!({"name": format!("SETTING_{number}"), "value": format!("value-{number}")});
@@ -132,7 +141,7 @@ fn pod(name: &str) -> Bytes {
             "securityContext": {"allowPrivilegeEscalation": false, "runAsNonRoot": true},
         })
     };
-    let pod = json!({
+    json!({
         "metadata": {
             "name": name,
             "labels": {
@@ -147,6 +156,5 @@ fn pod(name: &str) -> Bytes {
             "containers": [container("web", 8080), container("proxy", 15001)],
             "volumes": [{"name": "settings", "configMap": {"name": "settings"}}],
         },
-    });
-    pod.to_string().into()
+    })
 }
