@@ -75,6 +75,12 @@ fn stored(kind: &Kind, mut object: Value) -> Result<Value, Status> {
 fn create(kind: Option<Arc<Kind>>, body: &[u8], content_type: &str) {
     let Some((kind, object)) = decoded(kind.unwrap_or_else(pods), body, content_type) else { return };
     let Ok(object) = stored(&kind, object) else { return };
+    if kind.kind == "CustomResourceDefinition" {
+        let mut settled = object.clone();
+        settled["status"]["acceptedNames"] = object["spec"]["names"].clone();
+        trireme_machinery::conditions::set(&mut settled, "Established", true, "", "", "");
+        let _ = trireme_kinds::custom::define(&settled);
+    }
     // Nothing is stored that can't be read.
     let read = kind.decode(object.clone(), Strictness::Report);
     assert_eq!(read.map(|(_, unknown)| unknown), Ok(Vec::new()), "{object}");

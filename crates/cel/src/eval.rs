@@ -10,8 +10,7 @@ use trireme_machinery::codec::KEPT_DEPTH;
 use crate::ast::Access;
 use crate::error::Error;
 use crate::function::{Function, Overload};
-use crate::library::{Patterns, Written};
-use crate::meter::Meter;
+use crate::meter::{LARGEST, Meter};
 use crate::program::{FoldNode, Node, Variables, container};
 use crate::types::{OPTIONAL, Type};
 use crate::value::{Key, ListKind, Value};
@@ -20,12 +19,17 @@ use crate::value::{Key, ListKind, Value};
 const LIST: u64 = 10;
 const MAP: u64 = 30;
 const OBJECT: u64 = 40;
+/// The [weight](Value) that an evaluation may hold at once. Cost does not bound it: `flatten` and `+` make millions of elements
+/// nearly for free.
+const MOST_HELD: u64 = 2 * LARGEST;
 
 /// A variable of a loop, or a value with a name.
 enum Local<'a> {
     Known(Result<Value, Error>),
     /// Nobody has asked for it yet.
     Waits(&'a Node),
+    /// Somebody has, and so much of its weight was made for that.
+    Computed(Result<Value, Error>, u64),
 }
 
 /// One evaluation.
@@ -34,16 +38,30 @@ pub(crate) struct Run<'a> {
     meter: &'a mut Meter,
     /// What has a name around a step, the innermost last.
     locals: Vec<Local<'a>>,
-    /// Regular expressions that are not written out.
-    patterns: Patterns,
+    /// The weight of the values that were made and that the steps around this one still hold.
+    held: u64,
+    /// The same of those that are [`Local::Computed`].
+    named: u64,
 }
 
 impl<'a> Run<'a> {
     pub(crate) fn new(variables: &'a dyn Variables, meter: &'a mut Meter) -> Self {
-        Self { variables, meter, locals: Vec::new(), patterns: Patterns::default() }
+        Self { variables, meter, locals: Vec::new(), held: 0, named: 0 }
     }
 
     pub(crate) fn value(&mut self, node: &'a Node) -> Result<Value, Error> {
+        let before = self.held;
+        let value = self.compute(node);
+        self.release(before, &value);
+        if self.held + self.named > MOST_HELD { Err(Error::Cost) } else { value }
+    }
+
+    /// Of what was made since so much was held, no more is left than `result` can hold.
+    fn release(&mut self, before: u64, result: &Result<Value, Error>) {
+        self.held = self.held.min(before.saturating_add(result.as_ref().map_or(0, Value::weight)));
+    }
+
+    fn compute(&mut self, node: &'a Node) -> Result<Value, Error> {
         match node {
             Node::Constant(value) => Ok(value.clone()),
             Node::Variable { name, cost } => {
@@ -104,7 +122,7 @@ impl<'a> Run<'a> {
                     _ => Err(Error::no_such_overload()),
                 }
             }
-            Node::Call { function, fitting, args, pattern } => self.call(function, fitting, args, pattern.as_deref()),
+            Node::Call { function, fitting, args, has_pattern } => self.call(function, fitting, args, *has_pattern),
             Node::List(items) => {
                 let items = self.items(items);
                 let items = self.paid(LIST, items)?;
@@ -119,14 +137,16 @@ impl<'a> Run<'a> {
                 let made = if matches!(**item, Node::Constant(_)) { 0 } else { LIST };
                 let item = self.value(item);
                 let item = self.paid(2 + made, item)?;
+                self.held += item.weight();
                 match self.take(*list)? {
-                    Value::List(list) => self.made(Value::List(list.plus(&std::iter::once(item).collect()))),
+                    Value::List(list) => self.grown(Value::List(list.plus(&std::iter::once(item).collect()))),
                     _ => Err(Error::no_such_overload()),
                 }
             }
             Node::Insert { map, entries } => {
                 let entries = entries.iter().map(|entry| self.value(entry)).collect::<Result<Vec<_>, _>>();
                 let entries = self.paid(2, entries)?;
+                self.held += entries.iter().map(Value::weight).sum::<u64>();
                 let map = match (self.take(*map)?, entries.as_slice()) {
                     (Value::Map(map), [key, value]) => map.insert(Key::new(key)?, value.clone())?,
                     (Value::Map(mut map), [Value::Map(more)]) => {
@@ -137,7 +157,7 @@ impl<'a> Run<'a> {
                     }
                     _ => return Err(Error::no_such_overload()),
                 };
-                self.made(Value::Map(map))
+                self.grown(Value::Map(map))
             }
             Node::Fold(fold) => self.fold(fold),
             Node::Named { parts, waits } => {
@@ -146,6 +166,9 @@ impl<'a> Run<'a> {
                 let place = self.locals.len();
                 self.locals.push(value);
                 let result = self.value(result);
+                if let Some(Local::Computed(_, made)) = self.locals.get(place) {
+                    (self.named, self.held) = (self.named - made, self.held + made);
+                }
                 self.locals.truncate(place);
                 result
             }
@@ -189,16 +212,18 @@ impl<'a> Run<'a> {
     /// What has a name. A value that waits is computed now, among the names that were there when it got its own.
     fn local(&mut self, place: usize) -> Result<Value, Error> {
         let node = match self.locals.get(place) {
-            Some(Local::Known(value)) => return value.clone(),
+            Some(Local::Known(value) | Local::Computed(value, _)) => return value.clone(),
             Some(Local::Waits(node)) => *node,
             None => return Err(Error::no_such_overload()),
         };
-        let inside = self.locals.split_off(place);
+        let (inside, before) = (self.locals.split_off(place), self.held);
         let value = settled(self.value(node))?;
         self.locals.truncate(place);
         self.locals.extend(inside);
         if let Some(local) = self.locals.get_mut(place) {
-            *local = Local::Known(value.clone());
+            let made = self.held - before;
+            (self.named, self.held) = (self.named + made, before);
+            *local = Local::Computed(value.clone(), made);
         }
         value
     }
@@ -284,9 +309,9 @@ impl<'a> Run<'a> {
         function: &Function,
         fitting: &[usize],
         nodes: &'a [Node],
-        written: Option<&Written>,
+        has_pattern: bool,
     ) -> Result<Value, Error> {
-        let stops = written.is_some() || function.stops_early(fitting.len(), nodes.len());
+        let stops = has_pattern || function.stops_early(fitting.len(), nodes.len());
         let (mut args, mut sizes, mut failed) =
             (Vec::with_capacity(nodes.len()), Vec::with_capacity(nodes.len()), None);
         for node in nodes {
@@ -321,19 +346,23 @@ impl<'a> Run<'a> {
         let overload = overload?;
         let result = match (overload.search, args.as_slice()) {
             (Some(search), [_, Value::String(text), ..]) => {
-                let pattern = match written {
-                    Some(written) => written.get(text),
-                    None => self.patterns.get(text, self.meter),
-                };
-                search(pattern, &args)?
+                // As upstream has it, compiling costs nothing beside the search: what ends too much of it is the deadline.
+                self.meter.go_on()?;
+                search(crate::pattern(text).as_deref().map_err(Clone::clone), &args, self.meter)?
             }
             _ => (overload.body)(&args, self.meter)?,
         };
         self.made(result)
     }
 
-    /// A new value, paid for if it is larger than any that came from outside. None is deeper: whoever walks over it may recurse.
+    /// A new value, which is held from now on.
     fn made(&mut self, value: Value) -> Result<Value, Error> {
+        self.held = self.held.saturating_add(value.weight());
+        self.grown(value)
+    }
+
+    /// A value, paid for if it is larger than any that came from outside. None is deeper: whoever walks over it may recurse.
+    fn grown(&mut self, value: Value) -> Result<Value, Error> {
         self.meter.grow(value.weight())?;
         if value.height() > KEPT_DEPTH {
             return Err(Error::evaluate("exceeded max depth"));
@@ -343,6 +372,7 @@ impl<'a> Run<'a> {
 
     fn fold(&mut self, fold: &'a FoldNode) -> Result<Value, Error> {
         let range = self.value(&fold.range)?;
+        let before = self.held;
         let init = settled(self.value(&fold.init))?;
         let place = self.locals.len();
         self.locals.push(Local::Known(init));
@@ -350,11 +380,11 @@ impl<'a> Run<'a> {
             Value::List(list) => list.iter().enumerate().try_for_each(|(i, item)| {
                 let index = || Value::Int(i64::try_from(i).unwrap_or(i64::MAX));
                 let names = if fold.pairs { (index(), Some(item.clone())) } else { (item.clone(), None) };
-                self.turn(fold, place, names)
+                self.turn(fold, place, before, names)
             }),
-            Value::Map(map) => map
-                .iter()
-                .try_for_each(|(key, value)| self.turn(fold, place, (key.value(), fold.pairs.then(|| value.clone())))),
+            Value::Map(map) => map.iter().try_for_each(|(key, value)| {
+                self.turn(fold, place, before, (key.value(), fold.pairs.then(|| value.clone())))
+            }),
             other => Err(Some(Error::evaluate(format!("got '{}', expected iterable type", other.type_of().name())))),
         };
         self.locals.truncate(place + 1);
@@ -367,8 +397,14 @@ impl<'a> Run<'a> {
     }
 
     /// One turn of a loop, with what its variables are. It ends the loop with an error, or without one when the condition no
-    /// longer holds.
-    fn turn(&mut self, fold: &'a FoldNode, place: usize, names: (Value, Option<Value>)) -> Result<(), Option<Error>> {
+    /// longer holds. `before` is what was held without the loop.
+    fn turn(
+        &mut self,
+        fold: &'a FoldNode,
+        place: usize,
+        before: u64,
+        names: (Value, Option<Value>),
+    ) -> Result<(), Option<Error>> {
         self.locals.truncate(place + 1);
         self.locals.push(Local::Known(Ok(names.0)));
         self.locals.extend(names.1.map(|value| Local::Known(Ok(value))));
@@ -376,6 +412,7 @@ impl<'a> Run<'a> {
             return Err(None);
         }
         let next = settled(self.value(&fold.step)).map_err(Some)?;
+        self.release(before, &next);
         if let Some(accumulator) = self.locals.get_mut(place) {
             *accumulator = Local::Known(next);
         }

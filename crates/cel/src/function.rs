@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use regex::Regex;
+use regex_automata::meta::Regex;
 
 use crate::error::Error;
 use crate::estimate::Range;
@@ -16,7 +16,7 @@ use crate::value::Value;
 pub(crate) type Body = fn(&[Value], &mut Meter) -> Result<Value, Error>;
 
 /// What an overload does whose second argument is a regular expression: it is given that, or why it is none, and all arguments.
-pub(crate) type Search = fn(Result<&Regex, Error>, &[Value]) -> Result<Value, Error>;
+pub(crate) type Search = fn(Result<&Regex, Error>, &[Value], &mut Meter) -> Result<Value, Error>;
 
 /// What a call costs, by the sizes of its arguments (the target first). It must not fall when a size grows: the same rule
 /// prices a call that is made and the dearest call that an expression could make.

@@ -27,7 +27,7 @@
 //! objects by all three.
 //!
 //! Invariants: no expression and no value makes this crate panic; the limit of a [`Meter`] and its [`Interrupt`] end every
-//! evaluation; what a value grows by is paid for before it grows.
+//! evaluation; the values that one has made and still holds weigh no more than two large requests.
 
 mod ast;
 mod check;
@@ -41,6 +41,7 @@ mod interrupt;
 mod library;
 mod meter;
 mod names;
+mod pattern;
 mod program;
 mod source;
 mod syntax;
@@ -52,9 +53,10 @@ pub use error::Error;
 pub use estimate::{Range, Sizes};
 pub use expression::Expression;
 pub use interrupt::Interrupt;
-pub use library::{authorizer, is_request_uri, pattern};
+pub use library::{authorizer, is_request_uri};
 pub use meter::{Meter, limit};
 pub use names::{escape, unescape};
+pub use pattern::compile as pattern;
 pub use program::{Program, Variables};
 pub use source::{Issue, Issues};
 pub use syntax::is_keyword;

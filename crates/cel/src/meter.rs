@@ -16,7 +16,7 @@ pub mod limit {
 }
 
 /// About the largest request, in bytes.
-const LARGEST: u64 = 3 * 1024 * 1024;
+pub(crate) const LARGEST: u64 = 3 * 1024 * 1024;
 /// After how many turns of loops it is asked whether to go on (Kubernetes' `CheckFrequency`).
 const CHECK: u32 = 100;
 

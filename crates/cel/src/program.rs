@@ -11,7 +11,6 @@ use crate::ast::{Access, Call, Entry, Expr, Field, Fold, Kind, operator};
 use crate::error::Error;
 use crate::eval::Run;
 use crate::function::Function;
-use crate::library::Written;
 use crate::meter::Meter;
 use crate::syntax::MAX_HEIGHT;
 use crate::types::ObjectType;
@@ -111,8 +110,8 @@ pub(crate) enum Node {
         function: Arc<Function>,
         fitting: Vec<usize>,
         args: Vec<Node>,
-        /// The regular expression that it searches for, if that is written out.
-        pattern: Option<Box<Written>>,
+        /// Whether it searches for a regular expression that is written out.
+        has_pattern: bool,
     },
     List(Vec<(Node, bool)>),
     Map {
@@ -316,8 +315,8 @@ impl Planner {
         let is_fixed = CONVERSIONS.contains(&function.name) && matches!(args.as_slice(), [Node::Constant(_)]);
         let is_written = matches!(args.get(1), Some(Node::Constant(Value::String(_))));
         let searches = function.overloads.iter().any(|overload| overload.search.is_some());
-        let pattern = (searches && is_written).then(Box::default);
-        Node::Call { function: function.clone(), fitting: fitting.clone(), args, pattern }.folded(is_fixed)
+        let has_pattern = searches && is_written;
+        Node::Call { function: function.clone(), fitting: fitting.clone(), args, has_pattern }.folded(is_fixed)
     }
 
     /// The place of what a macro's loop makes, if `expr` is that.

@@ -226,3 +226,25 @@ fn estimated_cost() {
         assert_eq!(env.compile(expression).unwrap().cost(&Bounds), Range { min, max }, "{expression}");
     }
 }
+
+/// Each of these lists has a million elements, and costs a thousand.
+#[test]
+fn what_is_held_at_once_is_bounded_and_what_is_let_go_is_not() {
+    let env = Env::kubernetes().variable("x", Type::list(Type::list(Type::Int))).bindings();
+    let x = [("x", Value::list(vec![Value::list(vec![Value::Int(0); 1000]); 1000]))];
+    let run = |text: &str| env.compile(text).unwrap().program().evaluate(&x, &mut Meter::new(limit::CALL));
+    assert!(run("(x + x + x).filter(a, true).size()").is_ok());
+    for step in ["[x.flatten()].all(a, ", "cel.bind(a, x.flatten(), a.size() > 0 && "] {
+        assert!(matches!(run(&format!("{}true{}", step.repeat(8), ")".repeat(8))), Err(Error::Cost)), "{step}");
+        assert!(matches!(run(&format!("lists.range(8).all(i, {step}true))")), Ok(Value::Bool(true))), "{step}");
+    }
+}
+
+#[test]
+fn a_search_for_many_matches_is_interrupted() {
+    let program = Env::kubernetes().variable("x", Type::String).compile("x.findAll('a')").unwrap().program();
+    let asked = AtomicUsize::new(0);
+    let interrupt = Interrupt::when(move || asked.fetch_add(1, Ordering::Relaxed) == 5);
+    let mut meter = Meter::new(limit::CALL).interrupted_by(&interrupt);
+    assert!(matches!(program.evaluate(&[("x", Value::string("a".repeat(1000)))], &mut meter), Err(Error::Interrupted)));
+}

@@ -1,15 +1,13 @@
 //! PodDisruptionBudgets: whether a Pod may be evicted now, as the API server decides it, and whose drain waits for that.
 
 use trireme_machinery::labels::Selector;
+use trireme_machinery::meta::MIRROR;
 
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
 use crate::words::quoted;
 use crate::{pod, workload};
-
-/// Marks a Pod that its kubelet has from a file: no drain touches it.
-const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// Why a budget lets no Pod go.
 pub(crate) fn answer(facts: &Facts, budget: &Object) -> Option<Answer> {

@@ -34,7 +34,7 @@ pub struct Settings {
     pub workers: usize,
     /// How long one without requests is kept.
     pub keep_alive: Duration,
-    /// How long the head of a request may take.
+    /// How long the head of a connection's first request may take. actix sets no limit for later ones.
     pub head: Duration,
     /// How many seconds requests have to end when the server does.
     pub shutdown: u64,

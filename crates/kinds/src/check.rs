@@ -38,8 +38,8 @@ impl<'a> Node<'a> {
 
     /// The field `key`, if it is given.
     pub(crate) fn given(&self, key: &str) -> Option<Node<'a>> {
-        let node = self.get(key);
-        (!node.value.is_null()).then_some(node)
+        let value = self.value.get(key).filter(|value| !value.is_null())?;
+        Some(Node { value, path: self.path.child(key) })
     }
 
     /// Whether the field is given.
@@ -49,7 +49,7 @@ impl<'a> Node<'a> {
 
     /// The items of the list `key`.
     pub(crate) fn list(&self, key: &str) -> Vec<Node<'a>> {
-        self.get(key).items()
+        self.given(key).map(|list| list.items()).unwrap_or_default()
     }
 
     /// The items of this list.
@@ -60,7 +60,7 @@ impl<'a> Node<'a> {
 
     /// The entries of the map `key`, in the order of its keys; each stands at `key[entry]`.
     pub(crate) fn entries(&self, key: &str) -> Vec<(&'a str, Node<'a>)> {
-        let node = self.get(key);
+        let Some(node) = self.given(key) else { return Vec::new() };
         let map = node.value.as_object();
         map.into_iter().flatten().map(|(k, value)| (k.as_str(), Node { value, path: node.path.key(k) })).collect()
     }

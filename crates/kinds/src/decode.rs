@@ -5,6 +5,7 @@ use trireme_machinery::schema::decode::{DecodeError, Strictness, normalise, rest
 use trireme_machinery::status::Status;
 
 use crate::Kind;
+use crate::custom::Nulls;
 
 impl Kind {
     /// Decodes an object of this kind. The second part tells of fields that were dropped (`unknown field "spec.foo"`), if
@@ -12,19 +13,19 @@ impl Kind {
     #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
     pub fn decode(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
         let decoded = match &self.custom {
-            Some(custom) => custom.decode(&self.schema, value, strictness),
+            Some(custom) => custom.decode(&self.schema, value, strictness, Nulls::Dropped),
             None => normalise(&self.schema, self.ty, value, strictness),
         };
         self.named(decoded)
     }
 
-    /// The same of an object that was put together from parts of one and a strategic merge patch.
+    /// The same of an object that was put together by a strategic merge patch or an apply.
     #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
     pub fn restore(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
-        if self.custom.is_some() {
-            return self.decode(value, strictness);
-        }
-        let restored = restore(&self.schema, self.ty, value, strictness);
+        let restored = match &self.custom {
+            Some(custom) => custom.decode(&self.schema, value, strictness, Nulls::Kept),
+            None => restore(&self.schema, self.ty, value, strictness),
+        };
         self.named(restored)
     }
 

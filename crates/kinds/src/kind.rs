@@ -140,7 +140,9 @@ impl Kind {
 
     /// Sets all defaults of a decoded object and settles what they added.
     pub fn default(&self, obj: &mut Value) {
-        default::apply(&self.schema, self.ty, obj);
+        if self.custom.as_ref().is_none_or(|custom| custom.may_default(obj)) {
+            default::apply(&self.schema, self.ty, obj);
+        }
         self.hooks.default(obj);
         zero::settle_all(&self.schema, self.ty, obj);
     }

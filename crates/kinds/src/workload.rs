@@ -95,6 +95,11 @@ pub(crate) fn amount(node: &Node<'_>) -> i64 {
     percent(node).or_else(|| node.value.as_i64()).or_else(|| node.value.as_str()?.parse().ok()).unwrap_or_default()
 }
 
+/// The status of a ReplicaSet or a ReplicationController.
+pub(crate) fn replicas_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    status_counts(new, &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"], "readyReplicas", errors);
+}
+
 /// The counts of a status: none is negative, none is more than `replicas`, and what is available is ready.
 pub(crate) fn status_counts(obj: &Value, counts: &[&str], ready: &str, errors: &mut ErrorList) {
     let status = Node::of(obj, "status");

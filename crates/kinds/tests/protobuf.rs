@@ -3,9 +3,9 @@
 //! The texts have their fields in the order of the alphabet or in none. What Go keeps by value stands in the message though
 //! nobody set it: so says the code that upstream generates.
 
-use serde_json::Deserializer;
+use serde_json::{Deserializer, json};
 use trireme_kinds::Registry;
-use trireme_machinery::codec::protobuf::Writer;
+use trireme_machinery::codec::protobuf::{Writer, decode};
 
 fn written(type_name: &str, json: &str) -> Vec<u8> {
     let schema = Registry::builtin().schema();
@@ -157,4 +157,13 @@ fn fractions_any_json_and_one_of_several_types() {
     ];
     let name = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
     assert_eq!(written(name, json), wanted.concat());
+}
+
+/// "Last One Wins" and "Packed Repeated Fields" of protobuf's encoding.
+#[test]
+fn a_message_that_comes_twice_is_merged_and_numbers_may_be_packed() {
+    let schema = Registry::builtin().schema();
+    let spec = [message(14, [number(2, 7), number(4, 1)]), message(14, [text(4, [2, 3])])].concat();
+    let read = decode(schema, schema.find("io.k8s.api.core.v1.PodSpec").unwrap(), &spec).unwrap();
+    assert_eq!(read, json!({"securityContext": {"runAsUser": 7, "supplementalGroups": [1, 2, 3]}}));
 }

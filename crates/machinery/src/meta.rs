@@ -12,6 +12,8 @@ use crate::{time, tree};
 pub const FOREGROUND: &str = "foregroundDeletion";
 /// The finalizer of a deletion that leaves dependents behind.
 pub const ORPHAN: &str = "orphan";
+/// The annotation of a Pod that stands for a static one on a node.
+pub const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// One entry of `metadata.ownerReferences`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

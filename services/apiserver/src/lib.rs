@@ -12,7 +12,7 @@
 //!
 //! | module | what it is | actor |
 //! |---|---|---|
-//! | `error`, `document`, `needed`, `memory` | what goes wrong; files of the configuration; kinds that must be there; what was found out and is asked for again | |
+//! | `error`, `document`, `needed`, `memory`, `pod` | what goes wrong; files of the configuration; kinds that must be there; what was found out and is asked for again; what a Pod refers to | |
 //! | `config`, `advertise`, `handshake` | flags; what they say of addresses and of TLS | |
 //! | `contract` | what all others say to each other: requests, who asks, objects, who reads and writes them | |
 //! | `input` | what a request brings: its options, and its body as an object | |
@@ -66,6 +66,7 @@ mod needed;
 mod openapi;
 mod outbound;
 mod pipeline;
+mod pod;
 mod rest;
 mod server;
 mod storage;

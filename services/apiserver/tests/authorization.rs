@@ -1,4 +1,4 @@
-//! Authorizers that `--authorization-config` names.
+//! Who may do what: authorizers that `--authorization-config` names, and what RBAC lets nobody grant.
 
 use serde_json::{Value, json};
 
@@ -99,4 +99,22 @@ async fn a_file_that_is_wrong_is_refused_at_start() {
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
     let (in_order, log) = cluster.ended();
     assert!(!in_order && log.contains("at least one authorization mode must be defined"), "{log}");
+}
+
+/// As kube-apiserver 1.37.2 answers: a Role may not name URLs at all, but that is said only to who holds them.
+#[tokio::test]
+async fn escalation_is_refused_before_a_role_is_validated() {
+    let cluster = Cluster::start().await;
+    cluster.grant("alice", &json!({"apiGroups": ["*"], "resources": ["roles"], "verbs": ["create"]})).await;
+    for (rule, status) in [
+        (json!({"nonResourceURLs": ["/a"], "verbs": ["put"]}), 403),
+        (json!({"nonResourceURLs": ["/version"], "verbs": ["get"]}), 422),
+        (json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]}), 403),
+        (json!({"apiGroups": [""], "resources": ["roles"], "verbs": ["create"]}), 201),
+    ] {
+        let roles = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles";
+        let role = json!({"metadata": {"name": "r"}, "rules": [rule]}).to_string();
+        let answer = cluster.send("POST", roles, &[("impersonate-user", "alice")], role).await;
+        assert_eq!(answer.status, status, "{}", answer.text);
+    }
 }

@@ -254,14 +254,39 @@ async fn long_lists_are_judged_soon() {
         let typed = body.replacen('{', r#"{"apiVersion":"v1","kind":"Pod","#, 1).replace("\"q\"", "\"p\"");
         let asked = [
             ("POST", pods.to_owned(), "application/json", &body),
-            ("PATCH", format!("{pods}/p"), patch, &body),
+            ("PATCH", format!("{pods}/p"), patch, &typed),
             ("PATCH", format!("{pods}/p?fieldManager=m&force=true"), apply, &typed),
         ];
         for (method, path, form, body) in asked {
             let began = Instant::now();
             let answer = cluster.send(method, &path, &[("content-type", form)], body).await;
             let took = began.elapsed();
-            assert!(took < SOON, "{method} {form} of many {what}: {took:?} for {} {:.300}", answer.status, answer.text);
+            let is_judged = matches!(answer.status, 200 | 201 | 409 | 422) || answer.text.contains("too large");
+            assert!(
+                is_judged && took < SOON,
+                "{method} {form} of many {what}: {took:?} for {} {:.300}",
+                answer.status,
+                answer.text
+            );
         }
+    }
+}
+
+#[tokio::test]
+async fn a_header_that_is_repeated_to_megabytes_is_not_looked_at() {
+    let cluster = Cluster::start().await;
+    let request = http::Request::get("https://localhost/api");
+    let request = (0..2000).fold(request, |request, _| request.header("impersonate-group", "g".repeat(1000)));
+    let answer = cluster.http2().await.send_request(request.body(Default::default()).unwrap()).await.unwrap();
+    assert_eq!(answer.status(), 431);
+}
+
+/// Everybody may ask this.
+#[tokio::test]
+async fn empty_items_without_number_are_not_filled_in() {
+    let cluster = Cluster::start().await;
+    for item in [json!({}), json!(null)] {
+        let review = json!({"metadata": {"ownerReferences": vec![item; 200_000]}});
+        assert_eq!(cluster.post("/apis/authentication.k8s.io/v1/selfsubjectreviews", &review).await.status, 413);
     }
 }

@@ -271,3 +271,57 @@ async fn mistakes_about_a_status_are_refused() {
     let refused = cluster.merge(&format!("{DEFINITION}/status"), &misnamed).await.message();
     assert!(refused.contains(r#"status.acceptedNames.plural: Invalid value: "a/b""#), "{refused}");
 }
+
+/// As kube-apiserver 1.37.2 answers.
+#[tokio::test]
+async fn a_null_is_dropped_from_what_is_created_and_refused_in_what_is_applied() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
+    served(&cluster).await;
+    let object =
+        json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "x"}, "spec": null});
+    let form = [("content-type", "application/apply-patch+yaml")];
+    let applied = cluster.send("PATCH", &format!("{CRONTABS}/x?fieldManager=a"), &form, object.to_string()).await;
+    assert!(applied.message().ends_with(r#"spec in body must be of type object: "null""#), "{}", applied.text);
+    assert_eq!(cluster.post(CRONTABS, &object).await.status, 201);
+}
+
+/// Every replica would make the same of it, at every start.
+#[tokio::test]
+async fn a_new_default_does_not_blow_a_stored_object_up() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let with = |x: Value| definition(&json!({"type": "array", "items": {"type": "object", "properties": {"x": x}}}));
+    cluster.post(DEFINITIONS, &with(json!({"type": "string"}))).await;
+    served(&cluster).await;
+    let object =
+        |name: &str, items: usize| json!({"metadata": {"name": name}, "spec": {"replicas": vec![json!({}); items]}});
+    for made in [object("large", 1000), object("small", 1)] {
+        assert_eq!(cluster.post(CRONTABS, &made).await.status, 201);
+    }
+    cluster.merge(DEFINITION, &with(json!({"type": "string", "default": "x".repeat(100_000)}))).await;
+    let length = async |name: &str| cluster.get(&format!("{CRONTABS}/{name}")).await.text.len();
+    cluster.found("the default", async || (length("small").await > 100_000).then_some(())).await;
+    assert!(length("large").await < 10_000);
+    assert_eq!(cluster.post(CRONTABS, &object("other", 1000)).await.status, 422);
+    let large = format!("{CRONTABS}/large");
+    assert_eq!(cluster.delete(&format!("{large}?propagationPolicy=Foreground")).await.status, 200);
+    cluster.merge(&large, &json!({"metadata": {"finalizers": null}})).await;
+    assert_eq!(cluster.get(&large).await.status, 404);
+}
+
+#[tokio::test]
+async fn a_status_that_is_dropped_keeps_no_defaults_from_the_rest() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let mut definition = definition(&json!({"type": "integer", "default": 1}));
+    let version = &mut definition["spec"]["versions"][0];
+    version["subresources"] = json!({"status": {}});
+    let list = json!({"type": "array", "items": {"type": "string", "default": "x".repeat(10_000)}});
+    version["schema"]["openAPIV3Schema"]["properties"]["status"] = json!({"type": "object", "properties": {"a": list}});
+    cluster.post(DEFINITIONS, &definition).await;
+    served(&cluster).await;
+    let padded = json!({"metadata": {"name": "x"}, "spec": {}, "status": {"a": vec![Value::Null; 1000]}});
+    assert_eq!(cluster.post(CRONTABS, &padded).await.status, 422);
+}

@@ -122,3 +122,22 @@ async fn who_deletes_a_job_hears_of_its_pods() {
     assert_eq!(cluster.delete(jobs).await.headers["warning"], warning);
     assert!(!cluster.delete(&format!("{jobs}?propagationPolicy=Orphan")).await.headers.contains_key("warning"));
 }
+
+/// As upstream's `Store.Delete`, which updates a graceful kind before it removes it.
+#[tokio::test]
+async fn a_pod_without_grace_is_marked_before_it_goes() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let pods = "/api/v1/namespaces/a/pods";
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let version = cluster.post(pods, &pod).await.version();
+    let mut events = cluster.watch(&format!("{pods}?watch=1&resourceVersion={version}")).await;
+    assert_eq!(cluster.delete(&format!("{pods}/p")).await.status, 200);
+    for change in ["MODIFIED", "DELETED"] {
+        let event = events.next().await.unwrap();
+        assert!(event["type"] == change && event["object"]["metadata"]["deletionGracePeriodSeconds"] == 0, "{event}");
+    }
+    let refused = cluster.delete(&format!("{pods}/%25")).await;
+    assert_eq!((refused.status, &*refused.message()), (400, r#"Name parameter invalid: "%": may not contain '%'"#));
+}

@@ -212,3 +212,17 @@ async fn a_claim_is_good_for_its_shard_only() {
     assert_eq!(door.r#do(cluster_scoped("nodes", "n")).await.unwrap_err().code(), Code::Aborted);
     door.r#do(cluster_scoped("namespaces", &elsewhere)).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_selection_brings_no_ballast() {
+    let cluster = Cluster::start().await;
+    let selections =
+        [Request { body: vec![0; 3 << 20].into(), ..maps("watch", "") }, maps("watch", &"x".repeat(1 << 20))];
+    let asks = selections.map(|one| WatchRequest { request: Some(Ask::Open(Open { id: 1, selection: Some(one) })) });
+    let asks = futures::stream::iter(asks).chain(futures::stream::pending());
+    let mut events = cluster.door("user-root").await.watch(asks).await.unwrap().into_inner();
+    for _ in 0..2 {
+        let event = tokio::time::timeout(PATIENCE, events.next()).await.unwrap().unwrap().unwrap();
+        assert_eq!(serde_json::from_slice::<Value>(&event.object).unwrap()["code"], 413);
+    }
+}

@@ -12,7 +12,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject as _};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -326,13 +326,24 @@ impl Cluster {
         self.send("PATCH", path, &[("content-type", "application/merge-patch+json")], &patch.to_string()).await
     }
 
+    /// Gives a user one rule of RBAC, in all namespaces.
+    pub(crate) async fn grant(&self, user: &str, rule: &Value) {
+        let role = json!({"metadata": {"name": user}, "rules": [rule]});
+        let binding = json!({"metadata": {"name": user}, "roleRef": {"kind": "ClusterRole", "name": user},
+            "subjects": [{"kind": "User", "name": user}]});
+        for (resource, object) in [("clusterroles", role), ("clusterrolebindings", binding)] {
+            let made = self.post(&format!("/apis/rbac.authorization.k8s.io/v1/{resource}"), &object).await;
+            assert_eq!(made.status, 201, "{}", made.text);
+        }
+    }
+
     pub(crate) async fn delete(&self, path: &str) -> Answer {
         self.send("DELETE", path, &[], "").await
     }
 
     /// A namespace that the API server lets objects into; answers where its ConfigMaps are.
     pub(crate) async fn namespace(&self, name: &str) -> String {
-        let made = self.post("/api/v1/namespaces", &serde_json::json!({"metadata": {"name": name}})).await;
+        let made = self.post("/api/v1/namespaces", &json!({"metadata": {"name": name}})).await;
         assert_eq!(made.status, 201, "{}", made.text);
         format!("/api/v1/namespaces/{name}/configmaps")
     }

@@ -47,6 +47,42 @@ async fn secrets_move_from_key_to_key() {
     assert_eq!(cluster.get(SECRET).await.json()["data"], secret["data"]);
 }
 
+/// The story of KEP-3926.
+#[tokio::test]
+async fn a_secret_whose_key_is_lost_is_deleted_by_who_may() {
+    const SECRETS: &str = "/api/v1/namespaces/a/secrets";
+    let mut cluster = Cluster::new();
+    cluster.start_store();
+    for name in ["lost", "kept"] {
+        let key = json!({"name": name, "secret": STANDARD.encode(name.repeat(8))});
+        restart(&mut cluster, &[&json!({"aesgcm": {"keys": [key]}})]).await;
+        cluster.post("/api/v1/namespaces", &json!({"metadata": {"name": "a"}})).await;
+        assert_eq!(cluster.post(SECRETS, &json!({"metadata": {"name": name}})).await.status, 201);
+    }
+    let rule = json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["delete"]});
+    cluster.grant("alice", &rule).await;
+    let forced = |path: &str| format!("{SECRETS}{path}ignoreStoreReadErrorWithClusterBreakingPotential=true");
+    let refused = cluster.send("DELETE", &forced("/lost?"), &[("impersonate-user", "alice")], "").await;
+    assert!(
+        refused.message().contains(r#"not permitted to do "unsafe-delete-ignore-read-errors""#),
+        "{}",
+        refused.text
+    );
+    assert_eq!(cluster.delete(&format!("{SECRETS}/lost")).await.status, 500);
+    for (path, status) in [
+        ("/kept?", 409),
+        ("/none?", 404),
+        ("?", 422),
+        ("/lost?uid=u&", 422),
+        ("/lost?dryRun=All&", 200),
+        ("/lost?", 200),
+    ] {
+        assert_eq!(cluster.get(SECRETS).await.status, 500, "before {path}");
+        assert_eq!(cluster.delete(&forced(path)).await.status, status, "{path}");
+    }
+    assert_eq!(cluster.get(SECRETS).await.json()["items"][0]["metadata"]["name"], "kept");
+}
+
 /// The steps of "Upgrade existing objects to a new stored version".
 #[tokio::test]
 async fn custom_resources_move_to_new_defaults_and_a_new_storage_version() {

@@ -11,11 +11,18 @@ async fn names_that_a_caller_makes_up_are_no_series() {
         assert_eq!(cluster.get(path).await.status, 404, "{path}");
     }
     cluster.send("ZEBRA", "/version", &[], "").await;
+    cluster.get("/api/v1/nodes/a/zebra?dryRun=zebra").await;
     cluster.get("/api/v1/nodes").await;
+    cluster.send("POST", "/api/v1/nodes", &[], "{}").await;
     let metrics = cluster.get("/metrics").await.text;
     assert!(!metrics.to_lowercase().contains("zebra"), "{metrics}");
     let counted = |line: &&str| line.starts_with("apiserver_request_total{") && line.contains("resource=\"nodes\"");
-    assert!(metrics.lines().any(|line| counted(&line) && line.contains("verb=\"LIST\"")), "{metrics}");
+    for labels in [[r#"verb="LIST""#, r#"scope="cluster""#], [r#"verb="POST""#, r#"scope="resource""#]] {
+        assert!(
+            metrics.lines().filter(counted).any(|line| labels.iter().all(|label| line.contains(label))),
+            "{metrics}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::definitions::{CRONTABS, DEFINITION, DEFINITIONS, definition};
 use crate::harness::{Answer, Cluster};
 use crate::hook::{Hook, patched};
 
@@ -228,4 +229,46 @@ async fn a_webhook_learns_who_calls_where_the_configuration_says_it() {
     let refused = cluster.post(&maps, &map("y", &json!({}))).await;
     assert_eq!((refused.status, refused.reason().as_str()), (500, "InternalError"), "{}", refused.text);
     assert!(refused.message().contains("failed calling webhook \"change.example.com\""), "{}", refused.text);
+}
+
+/// As kube-apiserver 1.37.2 does.
+#[tokio::test]
+async fn a_webhook_hears_the_grace_of_a_pod_and_changes_no_kind() {
+    let cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let hook = Hook::start(|_, request| match request["operation"] == "CREATE" {
+        true => patched(&json!([{"op": "add", "path": "/kind", "value": "Secret"}])),
+        false => Some(json!({"allowed": true})),
+    })
+    .await;
+    mutating(&cluster, "maps", hook.at("/maps"), &json!({})).await;
+    assert_eq!(cluster.post(&maps, &map("x", &json!({"a": "b"}))).await.status, 500);
+
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["DELETE"], "resources": ["pods"]});
+    validating(&cluster, "pods", hook.at("/pods"), &json!({"rules": [rule]})).await;
+    let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "c"}]});
+    cluster.post("/api/v1/namespaces/a/pods", &json!({"metadata": {"name": "p"}, "spec": spec})).await;
+    cluster.delete("/api/v1/namespaces/a/pods/p").await;
+    assert_eq!(hook.asked("/pods")[0]["options"]["gracePeriodSeconds"], 30);
+}
+
+#[tokio::test]
+async fn nothing_is_created_whose_definition_was_deleted_while_a_webhook_kept_silent() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let mut held = definition(&json!({"type": "integer"}));
+    held["metadata"]["finalizers"] = json!(["example.com/f"]);
+    cluster.post(DEFINITIONS, &held).await;
+    crate::definitions::served(&cluster).await;
+    let hook = Hook::start(|_, _| None).await;
+    let rule = json!({"apiGroups": ["*"], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["crontabs"]});
+    let terms = json!({"rules": [rule], "failurePolicy": "Ignore", "timeoutSeconds": 5});
+    validating(&cluster, "silent", hook.at("/"), &terms).await;
+    let object = json!({"metadata": {"name": "x"}});
+    let (created, _) = tokio::join!(cluster.post(CRONTABS, &object), async {
+        cluster.found("the question", async || hook.asked("/").pop()).await;
+        cluster.delete(DEFINITION).await
+    });
+    assert_eq!(created.status, 403, "{}", created.text);
 }

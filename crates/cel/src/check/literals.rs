@@ -22,7 +22,7 @@ pub(super) fn check(expr: &Expr, formatted: bool, issues: &mut Issues) {
         let good = match &*call.function {
             "duration" => library::duration(text).is_ok(),
             "timestamp" => library::timestamp(text).is_ok(),
-            "matches" => library::pattern(text).is_ok(),
+            "matches" => crate::pattern(text).is_ok(),
             _ => true,
         };
         if !good {
@@ -56,7 +56,7 @@ pub(crate) fn patterns(expr: &Expr) -> Result<(), Error> {
     let mut args = call.target.as_deref().into_iter().chain(&call.args);
     match args.nth(1).map(|arg| &arg.kind) {
         Some(Kind::Literal(Value::String(text))) if searches => {
-            library::pattern(text).map(drop).map_err(|why| Error::Program(why.to_string().into()))
+            crate::pattern(text).map(drop).map_err(|why| Error::Program(why.to_string().into()))
         }
         _ => Ok(()),
     }

@@ -17,11 +17,9 @@ mod strings;
 mod times;
 
 pub use kubernetes::authorizer;
-pub(crate) use kubernetes::regex::{Patterns, Written};
 pub use kubernetes::urls::is_request_uri;
 
 use jiff::Timestamp;
-use regex::Regex;
 use trireme_machinery::{duration as go_duration, time};
 
 use crate::error::Error;
@@ -54,11 +52,6 @@ pub(crate) fn duration(text: &str) -> Result<i64, Error> {
 pub(crate) fn timestamp(text: &str) -> Result<Timestamp, Error> {
     let at = time::parse(text).map_err(|_| Error::conversion("string", "google.protobuf.Timestamp"))?;
     if in_range(at) { Ok(at) } else { Err(Error::evaluate("timestamp overflow")) }
-}
-
-/// The regular expression that `text` is, in the syntax of Go.
-pub fn pattern(text: &str) -> Result<Regex, Error> {
-    kubernetes::regex::compile(text)
 }
 
 /// Whether a point in time is one that expressions know: from year 1 to year 9999.

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use jiff::{SignedDuration, Timestamp};
-use regex::Regex;
+use regex_automata::meta::Regex;
 
 use crate::ast::operator;
 use crate::error::Error;
@@ -92,9 +92,9 @@ fn length(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
         .ok_or_else(Error::no_such_overload)
 }
 
-fn matches(pattern: Result<&Regex, Error>, args: &[Value]) -> Result<Value, Error> {
+fn matches(pattern: Result<&Regex, Error>, args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     match args {
-        [Value::String(text), _] => Ok(Value::Bool(pattern?.is_match(text))),
+        [Value::String(text), _] => Ok(Value::Bool(pattern?.is_match(&**text))),
         _ => Err(Error::no_such_overload()),
     }
 }

@@ -62,7 +62,9 @@ fn zone(name: &str) -> Result<TimeZone, Error> {
     let Some((hours, minutes)) = name.split_once(':') else {
         return match name {
             "" | "UTC" => Ok(TimeZone::UTC),
-            _ => TimeZone::get(name).map_err(|_| Error::evaluate(format!("unknown time zone {name}"))),
+            _ => {
+                trireme_machinery::time::zone(name).ok_or_else(|| Error::evaluate(format!("unknown time zone {name}")))
+            }
         };
     };
     let number = |text: &str| {

@@ -50,15 +50,15 @@ impl Hooks for CustomResourceDefinition {
         conditions::set(new, "Terminating", true, "InstanceDeletionPending", message, &time::format(now));
     }
 
-    fn validate(&self, definition: &Value, _: &Context<'_>) -> ErrorList {
+    fn validate(&self, definition: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        validate::create(definition, &mut errors);
+        validate::create(definition, ctx.interrupt, &mut errors);
         errors
     }
 
-    fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
+    fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        validate::update(new, old, &mut errors);
+        validate::update(new, old, ctx.interrupt, &mut errors);
         errors
     }
 

@@ -1,7 +1,7 @@
 //! Defaults in a schema have to be what the schema wants.
 
 use serde_json::Value;
-use trireme_cel::{Meter, limit};
+use trireme_cel::{Interrupt, Meter, limit};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
@@ -10,13 +10,20 @@ use super::props::Props;
 use super::{embedded, values};
 
 /// What is wrong with the defaults of a structural schema.
-pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
-    node(props, at, false, &mut Meter::new(limit::REQUEST), errors);
+pub(super) fn validate(props: &Props, at: &Path, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
+    node(props, at, false, &mut Meter::new(limit::REQUEST), interrupt, errors);
 }
 
 /// Metadata has its fields whether a schema names them or not. Each check of a default counts on those before it, as in upstream's
 /// `ValidateDefaults`.
-fn node(props: &Props, at: &Path, in_metadata: bool, meter: &mut Meter, errors: &mut ErrorList) {
+fn node(
+    props: &Props,
+    at: &Path,
+    in_metadata: bool,
+    meter: &mut Meter,
+    interrupt: Option<&Interrupt>,
+    errors: &mut ErrorList,
+) {
     if let Some(default) = &props.default {
         let at = at.child("default");
         if !in_metadata && !is_known(props, default) {
@@ -28,15 +35,15 @@ fn node(props: &Props, at: &Path, in_metadata: bool, meter: &mut Meter, errors: 
             values::validate(props, default, None, &at, errors);
         }
         if errors.len() == before && meter.spent() < limit::REQUEST {
-            errors.extend(Rules::check_default(props, default, &at, meter));
+            errors.extend(Rules::check_default(props, default, &at, meter, interrupt));
         }
     }
     if let Some(item) = props.item() {
-        node(item, &at.child("items"), in_metadata, meter, errors);
+        node(item, &at.child("items"), in_metadata, meter, interrupt, errors);
     }
     for (name, property) in &props.properties {
         let in_metadata = in_metadata || (props.embedded && name == "metadata");
-        node(property, &at.child("properties").key(name), in_metadata, meter, errors);
+        node(property, &at.child("properties").key(name), in_metadata, meter, interrupt, errors);
     }
 }
 

@@ -11,6 +11,7 @@ mod custom_resource_definition;
 mod default_values;
 mod defaults;
 pub(crate) mod embedded;
+mod findings;
 mod formats;
 mod pattern;
 mod props;

@@ -1,49 +1,25 @@
 //! The regular expressions of schemas.
 
-use std::sync::OnceLock;
-
-use regex::Regex;
 use serde::Deserialize;
 
 /// What texts have to match, in the syntax of Go; empty if any will do.
-///
-/// It is compiled for the first text and then kept: a write has many texts, and compiling takes much longer than matching.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(from = "String")]
-pub(crate) struct Pattern {
-    text: String,
-    ready: OnceLock<Option<Regex>>,
-}
-
-impl From<String> for Pattern {
-    fn from(text: String) -> Self {
-        Self { text, ready: OnceLock::new() }
-    }
-}
-
-impl PartialEq for Pattern {
-    fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
-    }
-}
-
-// === impl Pattern ===
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+pub(crate) struct Pattern(String);
 
 impl Pattern {
     /// As it was written.
     pub(crate) fn as_str(&self) -> &str {
-        &self.text
+        &self.0
     }
 
     /// Why it is no regular expression.
     pub(crate) fn error(&self) -> Option<String> {
-        trireme_cel::pattern(&self.text).err().map(|error| error.to_string())
+        trireme_cel::pattern(&self.0).err().map(|error| error.to_string())
     }
 
     /// Whether a text matches it. What is no regular expression refuses nothing.
     pub(crate) fn matches(&self, text: &str) -> bool {
-        let compile = || trireme_cel::pattern(&self.text).ok();
-        self.text.is_empty() || self.ready.get_or_init(compile).as_ref().is_none_or(|ready| ready.is_match(text))
+        self.0.is_empty() || trireme_cel::pattern(&self.0).ok().is_none_or(|regex| regex.is_match(text))
     }
 }
 
@@ -53,12 +29,12 @@ mod tests {
 
     #[test]
     fn patterns_mean_what_they_mean_in_go() {
-        let matches = |pattern: &str, text: &str| Pattern::from(pattern.to_owned()).matches(text);
+        let matches = |pattern: &str, text: &str| Pattern(pattern.to_owned()).matches(text);
         assert!(matches("", "anything"));
         assert!(matches(r"^\d+$", "12"));
         assert!(!matches(r"^\d+$", "a"));
         assert!(!matches(r"^\d+$", "१२"), "only ASCII has digits there");
-        let wrong = Pattern::from("(".to_owned());
+        let wrong = Pattern("(".to_owned());
         assert!(wrong.error().is_some_and(|why| why.starts_with("error parsing regexp: ")));
         assert!(wrong.matches("anything"));
     }

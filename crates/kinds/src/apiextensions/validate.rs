@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 
 use serde_json::Value;
+use trireme_cel::Interrupt;
 use trireme_machinery::conditions;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
@@ -25,17 +26,17 @@ const MAX_SELECTABLE: usize = 8;
 const REVIEWS: [&str; 2] = ["v1", "v1beta1"];
 
 /// Of a new definition.
-pub(super) fn create(definition: &Value, errors: &mut ErrorList) {
+pub(super) fn create(definition: &Value, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     named(definition, errors);
-    spec(&Node::of(definition, "spec"), errors);
+    spec(&Node::of(definition, "spec"), interrupt, errors);
     status(definition, errors);
     errors.extend(approval::validate(definition, None));
 }
 
 /// Of a changed one.
-pub(super) fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
+pub(super) fn update(new: &Value, old: &Value, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let (now, before) = (Node::of(new, "spec"), Node::of(old, "spec"));
-    spec(&now, errors);
+    spec(&now, interrupt, errors);
     if is_established(old) {
         immutable(&now, &before, "scope", errors);
         immutable(&now.get("names"), &before.get("names"), "kind", errors);
@@ -72,7 +73,7 @@ fn named(definition: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
+fn spec(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let group = spec.get("group");
     if spec.required("group", errors) {
         let wrong = names::is_dns1123_subdomain(group.text());
@@ -83,7 +84,7 @@ fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
         }
     }
     spec.required_one_of("scope", &["Cluster", "Namespaced"], errors);
-    versions(spec, errors);
+    versions(spec, interrupt, errors);
     let own = spec.get("names");
     for key in ["plural", "singular", "kind", "listKind"] {
         own.required(key, errors);
@@ -104,7 +105,7 @@ fn label(node: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn versions(spec: &Node<'_>, errors: &mut ErrorList) {
+fn versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let versions = spec.list("versions");
     if let Some(first) = versions.first().filter(|first| !first.is_empty("name")) {
         label(&Node { value: first.get("name").value, path: spec.path.child("version") }, errors);
@@ -131,6 +132,9 @@ fn versions(spec: &Node<'_>, errors: &mut ErrorList) {
     if versions.iter().filter(|version| version.flag("storage")).count() != 1 {
         refuse("must have exactly one version marked as storage version");
     }
+    for part in alike(spec, &versions, "schema", "validation") {
+        validation(&part, interrupt, errors);
+    }
     for (key, above, check) in PARTS {
         for part in alike(spec, &versions, key, above) {
             check(&part, errors);
@@ -141,9 +145,8 @@ fn versions(spec: &Node<'_>, errors: &mut ErrorList) {
 /// Checks a part of a version.
 type CheckPart = fn(&Part<'_>, &mut ErrorList);
 
-/// The parts of a version, how they are called above all versions, and what is checked of them.
-const PARTS: [(&str, &str, CheckPart); 4] = [
-    ("schema", "validation", validation),
+/// The parts of a version beside its schema, how they are called above all versions, and what is checked of them.
+const PARTS: [(&str, &str, CheckPart); 3] = [
     ("subresources", "subresources", subresources),
     ("additionalPrinterColumns", "additionalPrinterColumns", columns),
     ("selectableFields", "selectableFields", selectable),
@@ -211,7 +214,7 @@ fn deprecation(version: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validation(part: &Part<'_>, errors: &mut ErrorList) {
+fn validation(part: &Part<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let Some(given) = part.node.given("openAPIV3Schema") else { return };
     let at = &given.path;
     let props: Props = match serde_json::from_value(given.value.clone()) {
@@ -229,7 +232,7 @@ fn validation(part: &Part<'_>, errors: &mut ErrorList) {
     if unsupported.is_none() {
         structural::validate(&props, at, errors);
         if errors.len() == before {
-            default_values::validate(&props, at, errors);
+            default_values::validate(&props, at, interrupt, errors);
         }
     }
     let is_structural = unsupported.is_none() && errors.len() == before;

@@ -1,27 +1,48 @@
 //! Whether a value is what its schema says, in the words of Kubernetes' validator of OpenAPI schemas.
 
+use std::cell::Cell;
+
 use serde_json::{Map, Value};
 use trireme_machinery::field::{self, Error, ErrorList};
 use trireme_machinery::go;
 use trireme_machinery::path::Path;
 
+use super::findings::Findings;
 use super::props::{Additional, Props};
 use super::{formats, ratcheting};
 
+/// How much work one value may take. A unit is about what reading a byte takes; `allOf` and its like multiply the work, and
+/// upstream has no bound on it.
+const BUDGET: usize = 128 << 20;
+/// What it takes to look at a value.
+const VISIT: usize = 32;
+
 /// Says what of a value does not fit. What an update leaves as it was (`old`) is not judged again.
 pub(crate) fn validate(props: &Props, value: &Value, old: Option<&Value>, at: &Path, errors: &mut ErrorList) {
-    Validator { at }.check(props, value, old, "", errors);
+    let validator = Validator { at, spent: Cell::new(0) };
+    let mut found = Findings::default();
+    validator.check(props, value, old, "", &mut found);
+    errors.extend(found.into_errors());
+    if validator.spent.get() > BUDGET {
+        errors.push(field::forbidden(at, "validation against the schema exceeds its budget"));
+    }
 }
 
 /// Checks a value.
 struct Validator<'a> {
     /// The path of the value.
     at: &'a Path,
+    /// Of the [`BUDGET`].
+    spent: Cell<usize>,
 }
 
 // === impl Validator ===
 
 impl Validator<'_> {
+    fn spend(&self, units: usize) {
+        self.spent.set(self.spent.get().saturating_add(units));
+    }
+
     fn place(&self, name: &str) -> Path {
         if name.is_empty() { self.at.clone() } else { self.at.child(name) }
     }
@@ -40,8 +61,13 @@ impl Validator<'_> {
         field::invalid(self.at, "", why)
     }
 
-    fn check(&self, props: &Props, value: &Value, old: Option<&Value>, name: &str, errors: &mut ErrorList) {
-        if ratcheting::is_unchanged(props, value, old) {
+    fn check(&self, props: &Props, value: &Value, old: Option<&Value>, name: &str, errors: &mut Findings) {
+        if errors.is_full() || ratcheting::is_unchanged(props, value, old) {
+            return;
+        }
+        let length = value.as_str().map_or(0, str::len) + value.as_object().map_or(0, Map::len);
+        self.spend((VISIT + name.len() / 8) * (1 + props.required.len()) + props.values.len() + length);
+        if self.spent.get() > BUDGET {
             return;
         }
         self.check_type(props, value, name, errors);
@@ -62,7 +88,7 @@ impl Validator<'_> {
         }
     }
 
-    fn check_type(&self, props: &Props, value: &Value, name: &str, errors: &mut ErrorList) {
+    fn check_type(&self, props: &Props, value: &Value, name: &str, errors: &mut Findings) {
         let wanted = if props.int_or_string { "integer,string" } else { props.ty.as_str() };
         let found = type_of(value);
         let fits = wanted.is_empty()
@@ -86,7 +112,7 @@ impl Validator<'_> {
         }
     }
 
-    fn check_text(&self, props: &Props, text: &str, name: &str, errors: &mut ErrorList) {
+    fn check_text(&self, props: &Props, text: &str, name: &str, errors: &mut Findings) {
         let length = i64::try_from(text.chars().count()).unwrap_or(i64::MAX);
         let value = Value::from(text);
         if let Some(most) = props.max_length.filter(|most| length > *most) {
@@ -101,7 +127,7 @@ impl Validator<'_> {
         }
     }
 
-    fn check_number(&self, props: &Props, number: f64, value: &Value, name: &str, errors: &mut ErrorList) {
+    fn check_number(&self, props: &Props, number: f64, value: &Value, name: &str, errors: &mut Findings) {
         let Props { ty, format, .. } = props;
         if !formats::holds(ty, format, number) {
             let format =
@@ -127,7 +153,7 @@ impl Validator<'_> {
         }
     }
 
-    fn check_items(&self, props: &Props, items: &[Value], old: Option<&Value>, name: &str, errors: &mut ErrorList) {
+    fn check_items(&self, props: &Props, items: &[Value], old: Option<&Value>, name: &str, errors: &mut Findings) {
         if let Some(item) = props.item() {
             for (index, (value, old)) in ratcheting::correlate(props, items, old).enumerate() {
                 self.check(item, value, old, &format!("{name}[{index}]"), errors);
@@ -148,7 +174,7 @@ impl Validator<'_> {
         fields: &Map<String, Value>,
         old: Option<&Value>,
         name: &str,
-        errors: &mut ErrorList,
+        errors: &mut Findings,
     ) {
         let path = |key: &str| if name.is_empty() { key.to_owned() } else { format!("{name}.{key}") };
         let count = i64::try_from(fields.len()).unwrap_or(i64::MAX);
@@ -175,51 +201,54 @@ impl Validator<'_> {
     }
 
     /// `allOf`, `anyOf`, `oneOf` and `not`.
-    fn check_alternatives(&self, props: &Props, value: &Value, name: &str, errors: &mut ErrorList) {
+    fn check_alternatives(&self, props: &Props, value: &Value, name: &str, errors: &mut Findings) {
         let judge = |props: &Props| {
-            let mut errors = ErrorList::new();
-            self.check(props, value, None, name, &mut errors);
-            errors
+            let mut found = Findings::default();
+            self.check(props, value, None, name, &mut found);
+            self.spend(found.bytes() / 4);
+            found
+        };
+        // How many of the alternatives fit, up to `enough`, and the mistakes of the one that was most likely meant.
+        let choose = |alternatives: &[Props], enough: usize| {
+            let mut fitting = 0;
+            let judged = alternatives.iter().map(judge).take_while(|found| {
+                fitting += usize::from(found.is_empty());
+                fitting < enough
+            });
+            let nearest = judged.min_by_key(Findings::len).unwrap_or_default();
+            (fitting, nearest)
         };
         let shown = format!("\"{name}\"");
-        if !props.any_of.is_empty() {
-            let judged: Vec<ErrorList> = props.any_of.iter().map(judge).collect();
-            if judged.iter().all(|errors| !errors.is_empty()) {
-                errors.push(self.composite(format!("{shown} must validate at least one schema (anyOf)")));
-                errors.extend(nearest(judged));
-            }
+        if !props.any_of.is_empty()
+            && let (0, nearest) = choose(&props.any_of, 1)
+        {
+            errors.push(self.composite(format!("{shown} must validate at least one schema (anyOf)")));
+            errors.extend(nearest);
         }
         if !props.one_of.is_empty() {
-            let judged: Vec<ErrorList> = props.one_of.iter().map(judge).collect();
-            let found = judged.iter().filter(|errors| errors.is_empty()).count();
             let only = format!("{shown} must validate one and only one schema (oneOf).");
-            match found {
-                0 => {
+            match choose(&props.one_of, usize::MAX) {
+                (0, nearest) => {
                     errors.push(self.composite(format!("{only} Found none valid")));
-                    errors.extend(nearest(judged));
+                    errors.extend(nearest);
                 }
-                1 => {}
-                several => errors.push(self.composite(format!("{only} Found {several} valid alternatives"))),
+                (1, _) => {}
+                (several, _) => errors.push(self.composite(format!("{only} Found {several} valid alternatives"))),
             }
         }
-        if !props.all_of.is_empty() {
-            let judged: Vec<ErrorList> = props.all_of.iter().map(judge).collect();
-            let failed = judged.iter().filter(|errors| !errors.is_empty()).count();
-            errors.extend(judged.into_iter().flatten());
-            if failed > 0 {
-                let none = if failed == props.all_of.len() { ". None validated" } else { "" };
-                errors.push(self.composite(format!("{shown} must validate all the schemas (allOf){none}")));
-            }
+        let mut failed = 0;
+        for found in props.all_of.iter().map(judge).filter(|found| !found.is_empty()) {
+            failed += 1;
+            errors.extend(found);
+        }
+        if failed > 0 {
+            let none = if failed == props.all_of.len() { ". None validated" } else { "" };
+            errors.push(self.composite(format!("{shown} must validate all the schemas (allOf){none}")));
         }
         if props.not.as_deref().is_some_and(|props| judge(props).is_empty()) {
             errors.push(self.composite(format!("{shown} must not validate the schema (not)")));
         }
     }
-}
-
-/// The mistakes of the alternative that was most likely meant.
-fn nearest(judged: Vec<ErrorList>) -> ErrorList {
-    judged.into_iter().min_by_key(Vec::len).unwrap_or_default()
 }
 
 fn type_of(value: &Value) -> &'static str {
@@ -241,4 +270,31 @@ fn is_same(one: &Value, other: &Value) -> bool {
 /// Whether a number is whole but for what is lost in a division.
 fn is_whole(number: f64) -> bool {
     (number - number.round()).abs() < 1e-9
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn errors(item: &Value, items: Vec<&str>) -> ErrorList {
+        let props = serde_json::from_value(json!({"type": "array", "items": item})).unwrap();
+        let mut errors = ErrorList::new();
+        validate(&props, &items.into(), None, &Path::nil(), &mut errors);
+        errors
+    }
+
+    #[test]
+    fn neither_work_nor_errors_are_the_product_of_schema_and_value() {
+        assert_eq!(errors(&json!({"type": "integer"}), vec!["x"; 5000]).len(), 1000);
+        assert_eq!(errors(&json!({"allOf": vec![json!({"minLength": 2}); 2000]}), vec!["x"]).len(), 1000);
+        let either = json!({"anyOf": [{"enum": ["y".repeat(8000)]}, {"minLength": 1}]});
+        assert!(errors(&either, vec!["x"; 1000]).is_empty());
+        let long = "x".repeat(100_000);
+        assert!(errors(&json!({"enum": [long]}), vec!["x"; 5000]).len() < 50);
+        // What was not looked at to its end is not taken.
+        let [error] = &errors(&json!({"allOf": vec![json!({}); 2000]}), vec![&long; 20])[..] else { panic!() };
+        assert!(error.detail.ends_with("exceeds its budget"));
+    }
 }

@@ -18,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .generation()
         .scale()
-        .status(Strategy::checked(validate_status))
+        .status(Strategy::checked(workload::replicas_status))
         .hooks(ReplicaSet)
 }
 
@@ -77,13 +77,4 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     workload::template_labels(&spec, false, Some("invalid label selector"), errors);
     workload::template(&spec, errors);
     workload::always_running(&spec, &spec.get("template"), "ReplicaSet", errors);
-}
-
-fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    workload::status_counts(
-        new,
-        &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"],
-        "readyReplicas",
-        errors,
-    );
 }

@@ -127,7 +127,7 @@ pub(super) fn time_zone(zone: &Node<'_>, errors: &mut ErrorList) {
         ));
         return;
     }
-    if name != "UTC" && jiff::tz::TimeZone::get(name).is_err() {
+    if trireme_machinery::time::zone(name).is_none() {
         errors.push(field::invalid(&zone.path, name, format!("unknown time zone {name}")));
     }
 }

@@ -21,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .names(NameRule::DeclaredSubdomain)
         .generation()
         .scale()
-        .status(Strategy::checked(validate_status))
+        .status(Strategy::checked(workload::replicas_status))
         .orphans()
         .hooks(ReplicationController)
 }
@@ -86,13 +86,4 @@ fn validate(controller: &Value, errors: &mut ErrorList) {
     }
     errors.extend(pod_spec::template(&template));
     workload::always_running(&spec, &template, "ReplicationController", errors);
-}
-
-fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    workload::status_counts(
-        new,
-        &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"],
-        "readyReplicas",
-        errors,
-    );
 }

@@ -8,6 +8,15 @@ use trireme_machinery::schema::{Schema, TypeId};
 
 use crate::apiextensions::{Child, Props};
 
+/// What becomes of a null in a field that may not be null and has no default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Nulls {
+    /// It goes, as in a request's body.
+    Dropped,
+    /// It stays for validation to find, as in the result of an apply.
+    Kept,
+}
+
 /// Decodes an object, and tells of the fields that were dropped.
 pub(super) struct Decoder<'a> {
     pub(super) schema: &'a Schema,
@@ -27,10 +36,17 @@ impl<'a> Decoder<'a> {
     }
 
     /// Decodes a whole object. The second part names what was dropped, as `unknown field "spec.foo"`.
-    pub(super) fn object(mut self, props: &Props, mut value: Value) -> Result<(Value, Vec<String>), DecodeError> {
+    pub(super) fn object(
+        mut self,
+        props: &Props,
+        mut value: Value,
+        nulls: Nulls,
+    ) -> Result<(Value, Vec<String>), DecodeError> {
         self.resource(&mut value)?;
         self.prune(Some(props), &mut value, true);
-        settle_nulls(Some(props), &mut value);
+        if super::defaults::fit(props, &value) {
+            settle_nulls(Some(props), &mut value, nulls);
+        }
         self.embedded(props, &mut value)?;
         self.unknown.sort();
         Ok((value, self.unknown))
@@ -129,14 +145,14 @@ impl<'a> Decoder<'a> {
 }
 
 /// A null stays where the schema allows one. Elsewhere it becomes the default, or goes; in a list it stays, and is found wrong.
-fn settle_nulls(props: Option<&Props>, value: &mut Value) {
+fn settle_nulls(props: Option<&Props>, value: &mut Value, nulls: Nulls) {
     let replaced = |props: Option<&Props>, value: &mut Value| match props {
         Some(props) if value.is_null() && !props.nullable => match &props.default {
             Some(default) => {
                 *value = default.clone();
                 true
             }
-            None => false,
+            None => nulls == Nulls::Kept,
         },
         _ => true,
     };
@@ -144,14 +160,14 @@ fn settle_nulls(props: Option<&Props>, value: &mut Value) {
         Value::Object(map) => map.retain(|key, value| {
             let child = props.and_then(|props| props.child(key)).and_then(Child::props);
             let stays = replaced(child, value);
-            settle_nulls(child, value);
+            settle_nulls(child, value, nulls);
             stays
         }),
         Value::Array(items) => {
             let item = props.and_then(Props::item);
             for value in items {
                 replaced(item, value);
-                settle_nulls(item, value);
+                settle_nulls(item, value, nulls);
             }
         }
         _ => {}

@@ -1,6 +1,6 @@
 //! The rules of a custom resource: its schema, and what its definition says beside.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -23,7 +23,8 @@ pub(super) struct CustomResource {
     /// The paths that field selectors may use, without the dot in front.
     selectable: Vec<String>,
     has_status: bool,
-    rules: Option<Rules>,
+    /// Compiled by the first write: kinds are defined where the watch cache is fed, which must not wait for that.
+    rules: OnceLock<Option<Rules>>,
     scale: Option<ScalePaths>,
 }
 
@@ -31,13 +32,17 @@ impl CustomResource {
     pub(super) fn new(custom: Arc<Custom>, version: &Node<'_>, has_status: bool) -> Self {
         let path = |field: &Node<'_>| field.str("jsonPath").trim_start_matches('.').to_owned();
         Self {
-            rules: Rules::new(&custom.props),
+            rules: OnceLock::new(),
             custom,
             columns: Printed::of(version),
             selectable: version.list("selectableFields").iter().map(path).collect(),
             has_status,
             scale: scale::paths(version),
         }
+    }
+
+    fn rules(&self) -> Option<&Rules> {
+        self.rules.get_or_init(|| Rules::new(&self.custom.props)).as_ref()
     }
 
     /// What is wrong with an object; what an update leaves as it was is not judged again.
@@ -91,7 +96,7 @@ impl CustomResource {
     /// The rules that an object breaks.
     fn broken(&self, object: &Value, old: Option<&Value>, errors: &ErrorList, ctx: &Context<'_>) -> ErrorList {
         let props = &self.custom.props;
-        self.rules.as_ref().map(|rules| rules.check(props, object, old, errors, ctx.interrupt)).unwrap_or_default()
+        self.rules().map(|rules| rules.check(props, object, old, errors, ctx.interrupt)).unwrap_or_default()
     }
 }
 
@@ -117,7 +122,7 @@ impl Hooks for CustomResource {
     }
 
     fn warnings(&self, new: &Value, old: Option<&Value>, ctx: &Context<'_>) -> Vec<String> {
-        let mut warnings = match (&self.rules, old) {
+        let mut warnings = match (self.rules(), old) {
             (Some(rules), Some(old)) => rules.warnings(&self.custom.props, new, old, ctx.interrupt),
             _ => Vec::new(),
         };

@@ -7,6 +7,7 @@
 mod columns;
 mod conversion;
 mod decode;
+mod defaults;
 mod finalizers;
 mod hooks;
 mod jsonpath;
@@ -22,6 +23,7 @@ use trireme_machinery::meta;
 use trireme_machinery::schema::decode::{DecodeError, Strictness};
 use trireme_machinery::schema::{Schema, TypeId};
 
+pub(crate) use self::decode::Nulls;
 use crate::apiextensions::Props;
 pub use crate::apiextensions::{is_established, settle};
 use crate::check::Node;
@@ -169,8 +171,9 @@ impl Custom {
         schema: &Schema,
         value: Value,
         strictness: Strictness,
+        nulls: Nulls,
     ) -> Result<(Value, Vec<String>), DecodeError> {
-        decode::Decoder::new(schema, self.metadata, strictness).object(&self.props, value)
+        decode::Decoder::new(schema, self.metadata, strictness).object(&self.props, value, nulls)
     }
 }
 

@@ -84,7 +84,8 @@ fn check_items(ty: Typed<'_>, items: &[Value], path: &str, found: &mut Vec<Strin
 pub(super) fn has_names(ty: Typed<'_>, value: &Value) -> bool {
     match value {
         Value::Object(fields) => {
-            fields.iter().all(|(name, value)| ty.child(name).is_none_or(|child| has_names(child, value)))
+            let mut nested = fields.iter().filter(|(_, value)| value.is_object() || value.is_array());
+            nested.all(|(name, value)| ty.child(name).is_none_or(|child| has_names(child, value)))
         }
         Value::Array(items) => {
             let Some(of) = ty.item() else { return true };

@@ -84,9 +84,10 @@ fn name(element: &Element) -> String {
         Element::Value(value) => format!("v:{value}"),
         Element::Index(index) => format!("i:{index}"),
         Element::Key(pairs) => {
-            let pairs: Vec<String> =
-                pairs.iter().map(|(key, value)| format!("{}:{value}", Value::from(key.as_str()))).collect();
-            format!("k:{{{}}}", pairs.join(","))
+            let pair = |(key, value): &(String, String)| {
+                [&serde_json::to_string(key).unwrap_or_default(), ":", value].concat()
+            };
+            ["k:{", &pairs.iter().map(pair).collect::<Vec<_>>().join(","), "}"].concat()
         }
     }
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::check::misfits;
 use super::merge::field_set;
 use super::versions::Version;
+use crate::codec::deep;
 use crate::{go, meta, tree};
 
 /// The manager of `kubectl apply --server-side`.
@@ -19,7 +20,7 @@ const MAX_ANNOTATIONS: usize = 256 << 10;
 /// The paths of the fields that `kubectl apply` set, and that are still as it left them.
 pub(super) fn unchanged(version: &Version, live: &Value) -> HashSet<String> {
     let fits = |last: &Value| last["apiVersion"] == version.api_version && misfits(version.root(), last).is_empty();
-    let last = meta::annotation(live, ANNOTATION).and_then(|last| serde_json::from_str::<Value>(last).ok());
+    let last = meta::annotation(live, ANNOTATION).and_then(|last| deep::from_slice::<Value>(last.as_bytes()).ok());
     let Some(last) = last.filter(fits) else { return HashSet::new() };
     let since = version.effect(&last, live);
     let mut fields = field_set(version.root(), &last);

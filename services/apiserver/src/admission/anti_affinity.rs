@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use trireme_machinery::status::Status;
 
-use super::pod::{items, text};
 use super::{Attributes, Operation, Plugin};
+use crate::pod::{items, text};
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 

@@ -9,10 +9,10 @@ use trireme_machinery::go::quote;
 use trireme_machinery::resources;
 use trireme_machinery::status::Status;
 
-use super::pod::items;
 use super::pod_resize::node_of_change;
 use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
+use crate::pod::items;
 
 /// Whether a change takes the feature.
 type Needs = fn(new: &Value, old: &Value) -> bool;

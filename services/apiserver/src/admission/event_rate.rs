@@ -13,8 +13,8 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 use trireme_machinery::status::{Reason, Status};
 
-use super::pod::text;
 use super::{Attributes, Operation, Plugin, configuration};
+use crate::pod::text;
 
 const VERSION: &str = "eventratelimit.admission.k8s.io/v1alpha1";
 /// How many keys of a limit are remembered that does not say.

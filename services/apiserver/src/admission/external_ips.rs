@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use serde_json::Value;
 use trireme_machinery::status::Status;
 
-use super::pod::items;
 use super::{Attributes, Operation, Plugin};
+use crate::pod::items;
 
 /// The plugin.
 pub(crate) struct DenyServiceExternalIPs;

@@ -12,9 +12,9 @@ use serde_json::{Map, Value, json};
 use trireme_machinery::status::Status;
 use trireme_machinery::{duration, tree};
 
-use super::pod::{items, text};
 use super::{Attributes, Operation, Plugin};
 use crate::memory::{Digest, Memory, digest};
+use crate::pod::{items, text};
 use crate::webhooks::{Clients, Patience, Remote, verdict};
 
 /// What the keys of audit annotations begin with.

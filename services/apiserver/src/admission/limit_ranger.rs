@@ -11,9 +11,9 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{field, meta};
 
 use super::limits::Limits;
-use super::pod::{items, text};
 use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
+use crate::pod::{items, text};
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 

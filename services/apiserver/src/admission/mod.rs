@@ -63,7 +63,6 @@ pub(crate) mod node_restriction;
 pub(crate) mod node_selector;
 pub(crate) mod node_taint;
 pub(crate) mod owners;
-pub(crate) mod pod;
 pub(crate) mod pod_group;
 pub(crate) mod pod_resize;
 pub(crate) mod pod_security;

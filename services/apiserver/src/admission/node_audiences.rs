@@ -10,9 +10,9 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::meta;
 
 use super::Attributes;
-use super::pod::{items, text};
 use crate::auth::{self, Authorizer};
 use crate::contract::Objects;
+use crate::pod::{items, text};
 
 const VERB: &str = "request-serviceaccounts-token-audience";
 

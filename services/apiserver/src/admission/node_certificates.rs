@@ -10,10 +10,10 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
-use super::pod::{self, items, text};
 use super::{Attributes, Operation};
 use crate::auth::{self, Authorizer};
 use crate::contract::Objects;
+use crate::pod::{self, items, text};
 
 const VERB: &str = "request-serviceaccounts-podcertificate-signer";
 

@@ -31,9 +31,8 @@ fn is_forbidden_label(label: &str) -> bool {
         return true;
     }
     let kubernetes = in_domain(namespace, "kubernetes.io") || in_domain(namespace, "k8s.io");
-    let kubelets = KUBELET_LABELS.contains(&label)
-        || label == "node.kubernetes.io/windows-build"
-        || KUBELET_LABEL_DOMAINS.iter().any(|domain| in_domain(namespace, domain));
+    let kubelets =
+        KUBELET_LABELS.contains(&label) || KUBELET_LABEL_DOMAINS.iter().any(|domain| in_domain(namespace, domain));
     kubernetes && !kubelets
 }
 

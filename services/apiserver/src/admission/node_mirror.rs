@@ -5,7 +5,7 @@
 use serde_json::Value;
 use trireme_machinery::go::quote;
 
-use super::pod::{self, items, text};
+use crate::pod::{self, items, text};
 
 /// Volumes that refer to no object, Secrets aside.
 const SELF_CONTAINED: [&str; 22] = [
@@ -47,15 +47,15 @@ const REFERRING: [(&str, &str); 7] = [
 pub(super) fn references(spec: &Value) -> Result<Option<&'static str>, String> {
     let direct = [
         (!text(spec, "serviceAccountName").is_empty(), "serviceaccounts"),
-        (pod::uses_secrets(spec), "secrets"),
-        (uses_config_maps(spec), "configmaps"),
+        (pod::secret_names(spec).next().is_some(), "secrets"),
+        (pod::config_map_names(spec).next().is_some(), "configmaps"),
         (items(&spec["resourceClaims"]).next().is_some(), "resourceclaims"),
     ];
     if let Some((_, what)) = direct.into_iter().find(|(is_used, _)| *is_used) {
         return Ok(Some(what));
     }
     for volume in items(&spec["volumes"]) {
-        for source in sources(volume) {
+        for source in pod::sources(volume) {
             if let Some((_, what)) = REFERRING.into_iter().find(|(field, _)| source[field].is_object()) {
                 return Ok(Some(what));
             }
@@ -66,19 +66,6 @@ pub(super) fn references(spec: &Value) -> Result<Option<&'static str>, String> {
         }
     }
     Ok(None)
-}
-
-/// A volume, and what is projected into it.
-fn sources(volume: &Value) -> impl Iterator<Item = &Value> {
-    std::iter::once(volume).chain(items(&volume["projected"]["sources"]))
-}
-
-fn uses_config_maps(spec: &Value) -> bool {
-    let environment = pod::containers(spec).any(|(_, container)| {
-        items(&container["env"]).any(|variable| variable["valueFrom"]["configMapKeyRef"].is_object())
-            || items(&container["envFrom"]).any(|source| source["configMapRef"].is_object())
-    });
-    environment || items(&spec["volumes"]).flat_map(sources).any(|source| source["configMap"].is_object())
 }
 
 #[cfg(test)]

@@ -15,11 +15,11 @@ use super::node_audiences::Audiences;
 use super::node_certificates::PodCertificates;
 use super::node_labels::forbidden_labels;
 use super::node_mirror::references;
-use super::pod::{self, text};
 use super::{Attributes, Operation, Plugin};
 use crate::auth::node::LEASE_NAMESPACE;
 use crate::contract::Objects;
 use crate::contract::user::NODE_PREFIX;
+use crate::pod::{self, text};
 
 /// The fields of a Pod's status that name claims, which the node may then read; and upstream's words for them.
 const CLAIM_STATUSES: [(&str, &str); 3] = [
@@ -104,7 +104,7 @@ impl NodeRestriction {
         let me = quote(node);
         let pod = a.object();
         if !pod::is_mirror(pod) {
-            let annotation = quote(pod::MIRROR);
+            let annotation = quote(meta::MIRROR);
             return Err(a.forbidden(format!(
                 "pod does not have {annotation} annotation, node {me} can only create mirror pods"
             )));

@@ -5,8 +5,8 @@ use serde_json::json;
 use trireme_machinery::status::Status;
 use trireme_machinery::tree;
 
-use super::pod::items;
 use super::{Attributes, Operation, Plugin};
+use crate::pod::items;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 

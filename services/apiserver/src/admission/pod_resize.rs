@@ -9,9 +9,9 @@ use trireme_machinery::quantity::Quantity;
 use trireme_machinery::status::Status;
 use trireme_machinery::{meta, resources};
 
-use super::pod::text;
 use super::{Attributes, Operation, Plugin};
 use crate::contract::{Objects, Stored};
+use crate::pod::text;
 
 const OS: &str = "kubernetes.io/os";
 

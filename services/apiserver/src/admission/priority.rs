@@ -8,21 +8,22 @@ use trireme_kinds::Kind;
 use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
-use super::pod::text;
 use super::{Attributes, Operation, Plugin};
-use crate::contract::Objects;
+use crate::contract::{Derived, Objects};
+use crate::pod::text;
 
 /// The plugin.
 pub(crate) struct Priority {
     objects: Arc<dyn Objects>,
     classes: Arc<Kind>,
+    default: Derived<Option<Value>, 1>,
 }
 
 impl Priority {
     /// Reads `classes` from the cache, and from the store before it refuses for absence.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, classes: Arc<Kind>) -> Self {
-        Self { objects, classes }
+        Self { objects, classes, default: Derived::default() }
     }
 
     async fn class(&self, attributes: &Attributes<'_>, name: &str) -> Result<Value, Status> {
@@ -37,9 +38,12 @@ impl Priority {
 
     /// The default class; of several, the one with the lowest value.
     fn default_class(&self) -> Option<Value> {
-        let classes = self.objects.reader().list(&self.classes, None);
-        let defaults = classes.iter().map(|class| class.value()).filter(|class| class["globalDefault"] == true);
-        defaults.min_by_key(|class| class["value"].as_i64().unwrap_or_default())
+        let reader = self.objects.reader();
+        self.default.now(reader, [&self.classes], |_| {
+            let classes = reader.list(&self.classes, None);
+            let defaults = classes.iter().map(|class| class.value()).filter(|class| class["globalDefault"] == true);
+            defaults.min_by_key(|class| class["value"].as_i64().unwrap_or_default())
+        })
     }
 
     async fn create(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {

@@ -9,8 +9,8 @@ use trireme_machinery::meta;
 use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 
-use super::pod::{self, CONTAINERS, items};
 use super::{Attributes, Operation, Plugin};
+use crate::pod::{self, CONTAINERS, items};
 
 /// Refuses privileged containers.
 pub(crate) struct NoPrivileged;

@@ -9,8 +9,8 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 
 use super::errors::unclassified;
-use super::pod::{CONTAINERS, containers, items, text};
 use super::{Attributes, Operation, Plugin};
+use crate::pod::{CONTAINERS, containers, items, text};
 
 const ALWAYS: &str = "Always";
 

@@ -9,10 +9,10 @@ use trireme_machinery::go::quote;
 use trireme_machinery::resources;
 use trireme_machinery::status::Status;
 
-use super::pod::items;
 use super::toleration_restriction::merge;
 use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
+use crate::pod::items;
 
 /// The plugin.
 pub(crate) struct RuntimeClass {

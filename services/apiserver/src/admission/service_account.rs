@@ -9,9 +9,9 @@ use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 use trireme_machinery::{meta, names, tree};
 
-use super::pod::{self, items, text};
 use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
+use crate::pod::{self, items, text};
 
 const DEFAULT: &str = "default";
 const VOLUME: &str = "kube-api-access-";
@@ -125,7 +125,7 @@ fn check_mirror(spec: &Value) -> Result<(), &'static str> {
     if !text(spec, "serviceAccountName").is_empty() {
         return Err("a mirror pod may not reference service accounts");
     }
-    if pod::uses_secrets(spec) {
+    if pod::secret_names(spec).next().is_some() {
         return Err("a mirror pod may not reference secrets");
     }
     let projected = items(&spec["volumes"]).flat_map(|volume| items(&volume["projected"]["sources"]));

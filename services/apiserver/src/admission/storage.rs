@@ -9,9 +9,9 @@ use trireme_machinery::quantity::Quantity;
 use trireme_machinery::status::Status;
 use trireme_machinery::{meta, resources};
 
-use super::pod::text;
 use super::{Attributes, Operation, Plugin, default_class};
 use crate::contract::Objects;
+use crate::pod::text;
 
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 const BETA_DEFAULT_CLASS: &str = "storageclass.beta.kubernetes.io/is-default-class";

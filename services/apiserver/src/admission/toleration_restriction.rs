@@ -13,8 +13,8 @@ use trireme_machinery::{field, meta};
 
 use super::errors::unclassified;
 use super::namespace::Namespaces;
-use super::pod::{items, text};
 use super::{Attributes, Operation, Plugin, configuration};
+use crate::pod::{items, text};
 
 const VERSION: &str = "podtolerationrestriction.admission.k8s.io/v1alpha1";
 const DEFAULTS: &str = "scheduler.alpha.kubernetes.io/defaultTolerations";

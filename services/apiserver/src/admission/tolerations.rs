@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use trireme_machinery::status::Status;
 use trireme_machinery::{names, tree};
 
-use super::pod::{items, text};
 use super::{Attributes, Operation, Plugin};
+use crate::pod::{items, text};
 
 const TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use trireme_machinery::go::quote;
 use trireme_machinery::gvk::GroupResource;
-use trireme_machinery::status::Status;
+use trireme_machinery::status::{Reason, Status};
 
 use super::attributes::Attributes;
 use super::authorizer::Judge;
@@ -71,8 +71,22 @@ fn check_binding(judge: &Judge, write: &Write<'_>) -> Result<(), Status> {
 }
 
 fn role_missing(role: &RoleRef) -> Status {
-    let resource = if role.kind == "ClusterRole" { "clusterroles" } else { "roles" };
+    let Some(resource) = resource_of(role) else {
+        return Status::failure(
+            500,
+            Reason::Unknown,
+            format!("unsupported role reference kind: {}", quote(&role.kind)),
+        );
+    };
     Status::not_found(&GroupResource::new(GROUP, resource), &role.name)
+}
+
+fn resource_of(role: &RoleRef) -> Option<&'static str> {
+    match role.kind.as_str() {
+        "ClusterRole" => Some("clusterroles"),
+        "Role" => Some("roles"),
+        _ => None,
+    }
 }
 
 fn aggregates(role: &Value) -> bool {
@@ -93,11 +107,7 @@ fn name_of<'a>(write: &Write<'a>) -> &'a str {
 }
 
 fn may_bind(judge: &Judge, write: &Write<'_>, role: &RoleRef) -> bool {
-    let resource = match role.kind.as_str() {
-        "ClusterRole" => "clusterroles",
-        "Role" => "roles",
-        _ => return false,
-    };
+    let Some(resource) = resource_of(role) else { return false };
     let bind = Attributes::resource("bind", &role.api_group, resource).named(write.namespace, &role.name);
     judge.authorize(write.user, &bind).allowed()
 }

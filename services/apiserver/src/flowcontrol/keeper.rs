@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::status::Status;
-use trireme_machinery::time;
+use trireme_machinery::{conditions, time};
 
 use super::FlowControl;
 use super::bootstrap::{GROUP, mandatory_levels, mandatory_schemas};
@@ -195,30 +195,17 @@ async fn tell(world: &World, kind: &Arc<Kind>, stored: &Stored, level: &str, the
 
 /// Answers whether anything had to be changed.
 fn settle(schema: &mut Value, level: &str, there: bool, now: &str) -> bool {
-    let (status, reason, how) =
-        if there { ("False", "Found", "it exists") } else { ("True", "NotFound", "there is no such object") };
-    let link = if there { "and" } else { "but" };
-    let message =
-        format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {link} {how}");
-    let said = json!({
-        "type": "Dangling",
-        "status": status,
-        "lastTransitionTime": now,
-        "reason": reason,
-        "message": message,
-    });
-    let mut conditions = schema["status"]["conditions"].as_array().cloned().unwrap_or_default();
-    match conditions.iter_mut().find(|condition| condition["type"] == said["type"]) {
-        Some(known) if ["status", "reason", "message"].iter().all(|part| known[part] == said[part]) => return false,
-        Some(known) => *known = said,
-        None => conditions.push(said),
-    }
-    schema["status"]["conditions"] = Value::Array(conditions);
-    true
+    let (reason, how) = if there { ("Found", "and it exists") } else { ("NotFound", "but there is no such object") };
+    let message = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {how}");
+    let before = schema["status"].clone();
+    conditions::set(schema, "Dangling", !there, reason, &message, now);
+    schema["status"] != before
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::contract::{RequestInfo, UserInfo};
 

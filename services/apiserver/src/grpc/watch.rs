@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
+use prost::Message as _;
 use tokio::sync::mpsc;
 use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as api;
@@ -17,7 +18,9 @@ use crate::pipeline::{Answer, Engine, WatchItem, Watcher};
 use crate::storage::read_index::ReadIndex;
 
 /// Events that may wait for the connection.
-const QUEUE: usize = 256;
+const QUEUE: usize = 64;
+/// The bytes of a selection, which is names and selectors.
+const MAX_SELECTION: usize = 64 << 10;
 /// Selections that one stream may have at a time: more than a worker needs for every kind in every shard.
 const MOST_SELECTIONS: usize = 16_384;
 
@@ -38,6 +41,18 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut asks: tonic::Streaming<a
             match message.request {
                 Some(Ask::Open(open)) => {
                     let (id, selection) = (open.id, open.selection.unwrap_or_default());
+                    if selection.encoded_len() > MAX_SELECTION || !selection.body.is_empty() {
+                        selections.close(id);
+                        refuse(
+                            &out,
+                            id,
+                            &Status::request_entity_too_large(format!("limit is {MAX_SELECTION}, without a body")),
+                        )
+                        .await;
+                        continue;
+                    }
+                    // Who reads no answers opens nothing more: each refusal would wait with its request.
+                    drop(out.reserve().await);
                     let work = |questions| {
                         let work = select(engine.clone(), caller.clone(), id, selection, questions, out.clone());
                         guarded(work, id, out.clone())
@@ -126,7 +141,10 @@ async fn follow(
         };
         let Some(item) = item else { return true };
         let last = matches!(item, WatchItem::Error(_));
-        if out.send(Ok(event(&watcher, &item))).await.is_err() || last {
+        // Encoded only when there is room: until then all selections share the object.
+        let Ok(room) = out.reserve().await else { return false };
+        room.send(Ok(event(&watcher, &item)));
+        if last {
             return false;
         }
     }

@@ -33,7 +33,7 @@ pub(crate) fn object(
     let parsed = parse(kind, request)?;
     check_type(kind, &parsed.value, &request.body)?;
     let Parsed { mut value, duplicates, too_deep } = parsed;
-    extent::check_paths(&value, None)?;
+    extent::check(&value, None)?;
     if request.info.verb == "update" {
         keep_reset(kind, &mut value);
     }

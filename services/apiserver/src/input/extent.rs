@@ -1,4 +1,4 @@
-//! How far a value extends: in depth, and in the length of its paths.
+//! How far a value extends: in depth, in the length of its paths, and in the number of objects in its lists.
 //!
 //! Errors, warnings and conflicts name each field by its whole path, so a body of many fields below one long key would make
 //! gigabytes of them. Upstream has no bound on that.
@@ -8,6 +8,8 @@ use trireme_machinery::status::Status;
 
 /// The most bytes that all paths of an object have together: 200,000 values at paths of 300 bytes stay below it.
 const MAX_PATH_BYTES: usize = 64 << 20;
+/// The most objects in lists. An empty one is two bytes of a body, and hundreds once it has the fields that always stand.
+const MAX_ITEMS: usize = 100_000;
 /// What a step of a path counts beside its key.
 const STEP: usize = 2;
 
@@ -21,15 +23,28 @@ pub(crate) fn reaches(value: &Value, depth: usize) -> bool {
         }
 }
 
-/// 413 for an object whose paths are too long together. One that is so already (`old`) may stay so, and lose its finalizers.
-pub(crate) fn check_paths(new: &Value, old: Option<&Value>) -> Result<(), Status> {
-    let bytes = path_bytes(new, 0);
-    if bytes <= MAX_PATH_BYTES || old.is_some_and(|old| bytes <= path_bytes(old, 0)) {
-        return Ok(());
+/// 413 for an object that extends too far. One that does so already (`old`) may stay so, and lose its finalizers.
+pub(crate) fn check(new: &Value, old: Option<&Value>) -> Result<(), Status> {
+    let limit = |what: &str, most: usize, measure: fn(&Value) -> usize| {
+        let found = measure(new);
+        if found <= most || old.is_some_and(|old| found <= measure(old)) {
+            return Ok(());
+        }
+        Err(Status::request_entity_too_large(format!("{found} {what}, limit is {most}")))
+    };
+    limit("bytes in the paths of all fields", MAX_PATH_BYTES, |value| path_bytes(value, 0))?;
+    limit("objects in lists", MAX_ITEMS, items)
+}
+
+/// A null among them is decoded as an empty object.
+fn items(value: &Value) -> usize {
+    match value {
+        Value::Array(list) => {
+            list.iter().map(|item| usize::from(item.is_object() || item.is_null()) + items(item)).sum()
+        }
+        Value::Object(map) => map.values().map(items).sum(),
+        _ => 0,
     }
-    Err(Status::request_entity_too_large(format!(
-        "the paths of all fields have {bytes} bytes, limit is {MAX_PATH_BYTES}"
-    )))
 }
 
 /// Of a value whose own path has `own` bytes, and of all within it.

@@ -1,8 +1,8 @@
-//! The options of the verbs, out of the query (and, of a delete, the body), checked in Kubernetes' words.
+//! The options of reads and writes, out of the query, checked in Kubernetes' words.
 
 use std::time::Duration;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
 use trireme_machinery::gvk::GroupVersionKind;
@@ -59,7 +59,7 @@ pub(crate) struct WriteOptions {
     pub(crate) field_validation: String,
     /// Take fields over from other managers (apply only).
     pub(crate) force: bool,
-    /// What is written says already who owns it.
+    /// Whether it is an apply: what is written says already who owns it.
     pub(crate) owned: bool,
 }
 
@@ -73,34 +73,6 @@ pub(crate) enum Validation {
     Warn,
     /// A refusal.
     Strict,
-}
-
-/// What becomes of the dependents of a deleted object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Propagation {
-    /// They stay.
-    Orphan,
-    /// They go later.
-    Background,
-    /// They go first.
-    Foreground,
-}
-
-/// DeleteOptions.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct DeleteOptions {
-    /// Do everything but delete.
-    pub(crate) dry_run: bool,
-    /// Seconds until it is gone for good.
-    pub(crate) grace: Option<i64>,
-    /// The uid it must have.
-    pub(crate) uid: Option<String>,
-    /// The resourceVersion it must have.
-    pub(crate) resource_version: Option<String>,
-    /// The old form of the propagation.
-    pub(crate) orphan_dependents: Option<bool>,
-    /// What becomes of its dependents.
-    pub(crate) propagation: Option<Propagation>,
 }
 
 // === impl ListOptions ===
@@ -253,100 +225,8 @@ impl Validation {
     }
 }
 
-// === impl Propagation ===
-
-impl Propagation {
-    fn parse(text: &str) -> Option<Self> {
-        match text {
-            "Orphan" => Some(Self::Orphan),
-            "Background" => Some(Self::Background),
-            "Foreground" => Some(Self::Foreground),
-            _ => None,
-        }
-    }
-}
-
-// === impl DeleteOptions ===
-
-impl DeleteOptions {
-    /// From the query and the body, a DeleteOptions object or nothing. The body goes before the query.
-    pub(crate) fn read(request: &Request, body: Option<&Value>) -> Result<Self, Status> {
-        if let Some(body) = body {
-            return Self::from_value(body);
-        }
-        let mut errors = ErrorList::new();
-        errors.extend(check_dry_run(request.params("dryRun")));
-        let orphan = flag(request, "orphanDependents");
-        let policy = request.param("propagationPolicy").filter(|policy| !policy.is_empty());
-        errors.extend(check_propagation(orphan, policy));
-        let options = Self {
-            dry_run: request.params("dryRun").any(|value| value == "All"),
-            grace: integer(request, "gracePeriodSeconds")?,
-            uid: request.param("uid").map(str::to_owned),
-            resource_version: request.param("resourceVersion").map(str::to_owned),
-            orphan_dependents: orphan,
-            propagation: policy.and_then(Propagation::parse),
-        };
-        refuse("DeleteOptions", errors)?;
-        Ok(options)
-    }
-
-    /// As an object, which those get who are asked about the deletion.
-    pub(crate) fn object(&self) -> Value {
-        let mut object = json!({"kind": "DeleteOptions", "apiVersion": "meta.k8s.io/v1"});
-        let mut put = |key: &str, value: Option<Value>| {
-            if let Some(value) = value {
-                object[key] = value;
-            }
-        };
-        let mut preconditions = Map::new();
-        preconditions.extend(self.uid.as_ref().map(|uid| ("uid".to_owned(), json!(uid))));
-        preconditions.extend(self.resource_version.as_ref().map(|v| ("resourceVersion".to_owned(), json!(v))));
-        put("gracePeriodSeconds", self.grace.map(Value::from));
-        put("preconditions", Some(Value::Object(preconditions)).filter(|value| *value != json!({})));
-        put("orphanDependents", self.orphan_dependents.map(Value::from));
-        put("propagationPolicy", self.propagation.map(|propagation| json!(format!("{propagation:?}"))));
-        put("dryRun", self.dry_run.then(|| json!(["All"])));
-        object
-    }
-
-    /// From a DeleteOptions object.
-    pub(crate) fn from_value(body: &Value) -> Result<Self, Status> {
-        let mut errors = ErrorList::new();
-        let dry_run: Vec<&str> = body["dryRun"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        errors.extend(check_dry_run(dry_run.iter().copied()));
-        let orphan = body["orphanDependents"].as_bool();
-        let policy = body["propagationPolicy"].as_str();
-        errors.extend(check_propagation(orphan, policy));
-        refuse("DeleteOptions", errors)?;
-        let text = |value: &Value| value.as_str().map(str::to_owned);
-        Ok(Self {
-            dry_run: dry_run.contains(&"All"),
-            grace: body["gracePeriodSeconds"].as_i64(),
-            uid: text(&body["preconditions"]["uid"]),
-            resource_version: text(&body["preconditions"]["resourceVersion"]),
-            orphan_dependents: orphan,
-            propagation: policy.and_then(Propagation::parse),
-        })
-    }
-}
-
-fn check_propagation(orphan: Option<bool>, policy: Option<&str>) -> ErrorList {
-    let at = Path::new("propagationPolicy");
-    let mut errors = ErrorList::new();
-    if let Some(policy) = policy {
-        if orphan.is_some() {
-            errors.push(field::invalid(&at, policy, "orphanDependents and deletionPropagation cannot be both set"));
-        }
-        if Propagation::parse(policy).is_none() {
-            errors.push(field::not_supported(&at, &policy, ["Foreground", "Background", "Orphan", "nil"]));
-        }
-    }
-    errors
-}
-
 /// All values are shown if one is wrong.
-fn check_dry_run<'a>(values: impl Iterator<Item = &'a str>) -> ErrorList {
+pub(super) fn check_dry_run<'a>(values: impl Iterator<Item = &'a str>) -> ErrorList {
     let values: Vec<&str> = values.collect();
     if values.iter().all(|value| *value == "All") {
         return ErrorList::new();
@@ -354,7 +234,7 @@ fn check_dry_run<'a>(values: impl Iterator<Item = &'a str>) -> ErrorList {
     vec![field::not_supported(&Path::new("dryRun"), &values, ["All"])]
 }
 
-fn refuse(kind: &str, errors: ErrorList) -> Result<(), Status> {
+pub(super) fn refuse(kind: &str, errors: ErrorList) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());
     }
@@ -371,7 +251,7 @@ pub(crate) fn flag(request: &Request, name: &str) -> Option<bool> {
     request.param(name).map(|value| !(value.eq_ignore_ascii_case("false") || value == "0"))
 }
 
-fn integer(request: &Request, name: &str) -> Result<Option<i64>, Status> {
+pub(super) fn integer(request: &Request, name: &str) -> Result<Option<i64>, Status> {
     let Some(text) = request.param(name) else { return Ok(None) };
     parse_integer(text).map(Some)
 }
@@ -433,15 +313,5 @@ mod tests {
         assert_eq!(refusal(&[("limit", "abc")]), "strconv.ParseInt: parsing \"abc\": invalid syntax");
         assert!(refusal(&[("resourceVersion", "abc")]).starts_with("invalid resource version: "));
         assert!(refusal(&[("watch", "1"), ("sendInitialEvents", "true")]).contains("requires setting"));
-    }
-
-    #[test]
-    fn the_body_of_a_delete_goes_before_its_query() {
-        let request = request(&[("gracePeriodSeconds", "3"), ("propagationPolicy", "Orphan")]);
-        let from_query = DeleteOptions::read(&request, None).unwrap();
-        assert_eq!((from_query.grace, from_query.propagation), (Some(3), Some(Propagation::Orphan)));
-        let body = serde_json::json!({"preconditions": {"uid": "u"}, "dryRun": ["All"]});
-        let from_body = DeleteOptions::read(&request, Some(&body)).unwrap();
-        assert_eq!((from_body.grace, from_body.uid.as_deref(), from_body.dry_run), (None, Some("u"), true));
     }
 }

@@ -48,7 +48,7 @@ impl<'a> Configuration<'a> {
         if parsed.too_deep {
             return Err(decode::too_deep());
         }
-        extent::check_paths(&parsed.value, None)?;
+        extent::check(&parsed.value, None)?;
         let subresource = &request.info.subresource;
         Ok(Self { engine, context, target, subresource, wanted: parsed.value, duplicates: parsed.duplicates, options })
     }

@@ -29,10 +29,7 @@ impl Engine {
         options: &WriteOptions,
         admit: Admit,
     ) -> Result<ObjectBody, Status> {
-        if target.kind.is_terminating() {
-            let why = "create not allowed while custom resource definition is terminating";
-            return Err(Status::forbidden(&target.resource(), meta::name(&object), why));
-        }
+        self.check_defined(target, meta::name(&object))?;
         let write = Writing {
             engine: self,
             context,
@@ -82,7 +79,7 @@ impl Engine {
         let name = meta::name(&object).to_owned();
         let key = self.key(&target.kind, &target.namespace, &name);
         if options.dry_run {
-            let taken = self.cache.get(&target.kind.storage, &key).is_some();
+            let taken = write.newest(&key).await?.stored.is_some();
             return if taken { Err(exists(target, &name, generated)) } else { Ok(Ok(ObjectBody::Value(object))) };
         }
         // Only what is written must not have one, and what is no number counts as none.
@@ -90,6 +87,8 @@ impl Engine {
             let why = "resourceVersion should not be set on objects to be created";
             return Err(Status::failure(500, Reason::Unknown, why));
         }
+        // Admission may have taken seconds, in which its definition was finalized.
+        self.check_defined(target, &name)?;
         match write.persist(&key, None, Some(object), companions).await? {
             Committed::Done(stored) => Ok(Ok(self.answer(&target.kind, stored).await?)),
             Committed::Moved(_) if generated => Ok(Err(exists(target, &name, generated))),
@@ -99,6 +98,20 @@ impl Engine {
                 Ok(Err(Status::conflict(&target.resource(), &name, why)))
             }
         }
+    }
+
+    /// Refuses a new object whose definition is on its way out, or gone.
+    fn check_defined(&self, target: &Target, name: &str) -> Result<(), Status> {
+        let kind = &target.kind;
+        if kind.custom.is_none() {
+            return Ok(());
+        }
+        let now = self.kinds().by_resource(&kind.group, &kind.version, &kind.plural);
+        if now.ok_or_else(Status::unknown_resource)?.is_terminating() {
+            let why = "create not allowed while custom resource definition is terminating";
+            return Err(Status::forbidden(&target.resource(), name, why));
+        }
+        Ok(())
     }
 
     /// Whether the caller may create what the request updates. A create has been judged as such at the door.

@@ -15,11 +15,12 @@ use super::deletion::{Plan, plan};
 use super::engine::{Engine, Target};
 use super::mutation::Admit;
 use super::read::ListAnswer;
-use super::writing::{Tried, Writing};
+use super::writing::{Base, Old, Tried, Writing};
 use crate::admission::Operation;
 use crate::contract::{Context, Stored};
 use crate::error::overdue;
-use crate::input::options::{DeleteOptions, ListOptions};
+use crate::input::delete_options::DeleteOptions;
+use crate::input::options::ListOptions;
 
 /// What a deletion answers.
 #[derive(Debug)]
@@ -76,21 +77,46 @@ impl Engine {
         let kind = &write.target.kind;
         let old = self.convert(kind, stored).await?;
         check_preconditions(kind, &old, options)?;
-        write.allow_delete(&old).await?;
-        let (new, last, companions) = match plan(kind, &old, options, write.context.now) {
-            Plan::Wait => return Ok(Ok((Deleted::Object(self.answer(kind, stored.clone()).await?), false))),
-            Plan::Mark(new) if options.dry_run => return Ok(Ok((Deleted::Object(ObjectBody::Value(new)), false))),
-            Plan::Mark(new) => (Some(new), None, None),
+        let grace = kind.hooks.graceful_delete(&old, options.grace).filter(|_| !meta::is_deleting(&old));
+        write.allow_delete(&old, &DeleteOptions { grace: grace.or(options.grace), ..options.clone() }.object()).await?;
+        let stays = match plan(kind, &old, options, write.context.now) {
             Plan::Remove(last) if options.dry_run => return Ok(Ok((gone(kind, last), true))),
-            Plan::Remove(last) => (None, Some(last), self.companions_for(kind)?.map(|hooks| hooks.delete(&old))),
+            Plan::Remove(last) => {
+                return Ok(self.remove(write, key, (stored, &old), last).await?.map(|gone| (gone, true)));
+            }
+            Plan::Wait => self.answer(kind, stored.clone()).await?,
+            Plan::Mark(new) if options.dry_run => ObjectBody::Value(new),
+            Plan::Mark(new) => match write.replace(key, (stored, &old), Some(new), Vec::new()).await? {
+                Ok(marked) => self.answer(kind, marked).await?,
+                Err(moved) => return Ok(Err(moved)),
+            },
         };
-        let written = match write.replace(key, (stored, &old), new, companions.unwrap_or_default()).await? {
-            Ok(written) => written,
-            Err(moved) => return Ok(Err(moved)),
+        Ok(Ok((Deleted::Object(stays), false)))
+    }
+
+    /// Takes an object out of the store. What this deletion both marks and removes, a Pod without grace, is written as marked
+    /// first: who watches Pods counts on a `deletionTimestamp` in the last that it hears of one.
+    async fn remove(&self, write: &Writing<'_>, key: &str, old: Old<'_>, mut last: Value) -> Tried<Deleted> {
+        let (kind, (_, before)) = (&write.target.kind, old);
+        let mut marked = None;
+        if meta::is_deleting(&last) && !meta::is_deleting(before) {
+            match write.replace(key, old, Some(last.clone()), Vec::new()).await? {
+                Ok(written) => marked = Some(written),
+                Err(moved) => return Ok(Err(moved)),
+            }
+        }
+        let old = marked.as_deref().map_or(old, |marked| (marked, &last));
+        let companions = self.companions_for(kind)?.map(|hooks| hooks.delete(before)).unwrap_or_default();
+        let removed = match (write.replace(key, old, None, companions).await?, marked) {
+            (Ok(removed), _) => removed,
+            // Somebody saw the mark and was quicker. What has its name by now is another object.
+            (Err(Base { stored, .. }), Some(marked)) if stored.as_ref().is_none_or(|now| now.uid != marked.uid) => {
+                marked
+            }
+            (Err(moved), _) => return Ok(Err(moved)),
         };
-        let Some(mut last) = last else { return Ok(Ok((Deleted::Object(self.answer(kind, written).await?), false))) };
-        meta::set_resource_version(&mut last, &written.revision.to_string());
-        Ok(Ok((gone(kind, last), true)))
+        meta::set_resource_version(&mut last, &removed.revision.to_string());
+        Ok(Ok(gone(kind, last)))
     }
 
     /// Deletes every object of a list, some at a time, and answers the list. After a failure no more are begun; it is the

@@ -5,7 +5,7 @@ use serde_json::Value;
 use trireme_kinds::Kind;
 use trireme_machinery::meta::{self, FOREGROUND, ORPHAN};
 
-use crate::input::options::{DeleteOptions, Propagation};
+use crate::input::delete_options::{DeleteOptions, Propagation};
 
 /// The most seconds that a duration of Go holds: 292 years. A longer grace ends then; upstream's wraps around.
 const LONGEST: i64 = i64::MAX / 1_000_000_000;

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use serde_json::Value;
 use tracing::Instrument as _;
 use trireme_kinds::Kind;
 use trireme_machinery::status::{Status, cause};
+use trireme_machinery::{go, names};
 use trireme_service::pages;
 
 use super::apply::{self, Configuration};
@@ -17,11 +17,12 @@ use super::grace;
 use super::mutation::{self, Admit};
 use super::patch::{self, Patch};
 use super::scale::{self, SCALE};
-use super::update::{Change, Put, Updated, check_place};
+use super::update::{Change, Put, check_place};
 use super::{Answer, ObjectAnswer, ObjectBody};
-use crate::contract::{Body, Context, Objects, RawAnswer, Reader, Request, Stored};
-use crate::input::options::{self, DeleteOptions, ListOptions, WriteOptions};
-use crate::input::{decode, delete_body};
+use crate::contract::{Body, Context, RawAnswer, Request};
+use crate::input::decode;
+use crate::input::delete_options::DeleteOptions;
+use crate::input::options::{self, ListOptions, WriteOptions};
 
 // === impl Engine ===
 
@@ -46,6 +47,7 @@ impl Engine {
             context.warn(warning);
         }
         check_verb(&target.kind, request)?;
+        check_name(request)?;
         let beside = !info.subresource.is_empty() && info.subresource != "status";
         if (beside || target.kind.storage.is_empty())
             && let Some(outcome) = parts.handler.handle(context, request).await
@@ -71,7 +73,7 @@ impl Engine {
             "delete" => self.delete_answer(context, &target, request).await,
             "deletecollection" => {
                 let list = ListOptions::read(request)?;
-                let options = DeleteOptions::read(request, delete_body::read(request)?.as_ref())?;
+                let options = DeleteOptions::read(request)?;
                 if let Some(warning) = delete::warning(&target.kind, &options) {
                     context.warn(warning);
                 }
@@ -176,7 +178,10 @@ impl Engine {
     }
 
     async fn delete_answer(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
-        let options = DeleteOptions::read(request, delete_body::read(request)?.as_ref())?;
+        let options = DeleteOptions::read(request)?;
+        if options.is_unsafe {
+            return self.delete_corrupt(context, target, options.dry_run).await;
+        }
         if let Some(warning) = delete::warning(&target.kind, &options) {
             context.warn(warning);
         }
@@ -220,111 +225,12 @@ fn check_verb(kind: &Kind, request: &Request) -> Result<(), Status> {
     if allowed && fits && placed { Ok(()) } else { Err(method_not_allowed()) }
 }
 
-/// A change that a closure makes.
-struct With<'c, 'k> {
-    change: &'c mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
-    kind: &'k Kind,
-}
-
-#[async_trait]
-impl Change for With<'_, '_> {
-    async fn apply(&mut self, old: Option<&Value>) -> Result<Value, Status> {
-        let mut new = old.cloned().unwrap_or_default();
-        (self.change)(&mut new)?;
-        self.kind.default(&mut new);
-        Ok(new)
+/// A name that is looked up has to be one step of a key. Lists and watches only compare it.
+fn check_name(request: &Request) -> Result<(), Status> {
+    let info = &request.info;
+    let faults = names::is_path_segment(&info.name);
+    if faults.is_empty() || matches!(&*info.verb, "list" | "watch") {
+        return Ok(());
     }
-}
-
-/// What the API server does in its own name, it owns.
-fn own_options(in_own_name: bool) -> WriteOptions {
-    let field_manager = if in_own_name { "kube-apiserver".to_owned() } else { String::new() };
-    WriteOptions { field_manager, ..WriteOptions::default() }
-}
-
-#[async_trait]
-impl Objects for Engine {
-    async fn get(&self, kind: &Arc<Kind>, namespace: &str, name: &str) -> Result<Arc<Stored>, Status> {
-        let context = Context::internal("apiserver");
-        let stored = self.get_object(&context, &place(kind, namespace, name), None).await?;
-        self.in_version(kind, stored).await
-    }
-
-    async fn list(&self, kind: &Arc<Kind>, namespace: &str) -> Result<Vec<Arc<Stored>>, Status> {
-        let context = Context::internal("apiserver");
-        Ok(self.list_objects(&context, &place(kind, namespace, ""), &ListOptions::default()).await?.items)
-    }
-
-    async fn catch_up(&self) -> Result<bool, Status> {
-        self.is_caught_up(&Context::internal("apiserver")).await
-    }
-
-    async fn create(
-        &self,
-        context: &Context,
-        kind: &Arc<Kind>,
-        namespace: &str,
-        object: Value,
-    ) -> Result<Arc<Stored>, Status> {
-        let (mut object, _) = kind.decode(object, trireme_machinery::schema::decode::Strictness::Ignore)?;
-        kind.default(&mut object);
-        let target = place(kind, namespace, "");
-        let created = self.create_object(context, &target, object, &own_options(context.internal), Admit::No).await?;
-        self.stored(kind, created)
-    }
-
-    async fn update(
-        &self,
-        context: &Context,
-        kind: &Arc<Kind>,
-        namespace: &str,
-        name: &str,
-        subresource: &str,
-        change: &mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
-    ) -> Result<Arc<Stored>, Status> {
-        let mut change = With { change, kind };
-        let target = place(kind, namespace, name);
-        let options = own_options(context.internal || (subresource == "status" && kind.rules.keeps_account));
-        let Updated { object, .. } =
-            self.update_object(context, &target, subresource, &mut change, &options, Admit::No).await?;
-        self.stored(kind, object)
-    }
-
-    async fn delete(
-        &self,
-        context: &Context,
-        kind: &Arc<Kind>,
-        namespace: &str,
-        name: &str,
-        options: &Value,
-    ) -> Result<Value, Status> {
-        let options = DeleteOptions::from_value(options)?;
-        let (deleted, _) = self.delete_object(context, &place(kind, namespace, name), &options, Admit::No).await?;
-        Ok(match deleted {
-            Deleted::Object(body) => body.value(),
-            Deleted::Gone(status) => serde_json::to_value(*status).unwrap_or_default(),
-        })
-    }
-
-    fn reader(&self) -> &dyn Reader {
-        &self.reader
-    }
-}
-
-impl Engine {
-    fn stored(&self, kind: &Arc<Kind>, body: ObjectBody) -> Result<Arc<Stored>, Status> {
-        match body {
-            ObjectBody::Stored(stored) => Ok(stored),
-            ObjectBody::Value(value) => {
-                let key =
-                    self.key(kind, trireme_machinery::meta::namespace(&value), trireme_machinery::meta::name(&value));
-                let revision = i64::try_from(trireme_machinery::meta::revision(&value)).unwrap_or(0);
-                Ok(Arc::new(self.codec(kind)?.make(&key, &value, revision, None)))
-            }
-        }
-    }
-}
-
-fn place(kind: &Arc<Kind>, namespace: &str, name: &str) -> Target {
-    Target { kind: kind.clone(), namespace: namespace.to_owned(), name: name.to_owned() }
+    Err(Status::bad_request(format!("Name parameter invalid: {}: {}", go::quote(&info.name), faults.join(";"))))
 }

@@ -7,6 +7,7 @@
 mod apply;
 pub(crate) mod audit;
 mod causes;
+mod corrupt;
 mod create;
 mod delete;
 mod deletion;
@@ -17,7 +18,9 @@ mod fence;
 mod grace;
 pub(crate) mod limit;
 mod listed;
+mod measure;
 mod mutation;
+mod objects;
 mod ownership;
 mod patch;
 mod persist;

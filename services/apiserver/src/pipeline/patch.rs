@@ -57,9 +57,6 @@ impl<'a> Patch<'a> {
             return Err(unknown_form());
         }
         let options = WriteOptions::read(request, "PatchOptions")?;
-        if !ACCEPTED[..3].contains(&form) {
-            return Err(Status::unsupported_media_type(ACCEPTED));
-        }
         let parsed =
             codec::parse(Format::Json, &request.body).map_err(|_| Status::bad_request("invalid JSON patch"))?;
         let mut odd = parsed.duplicates;
@@ -98,7 +95,7 @@ impl<'a> Patch<'a> {
     /// The patched object, decoded and defaulted.
     fn applied(&self, old: &Value) -> Result<Value, Status> {
         let mut patched = self.patched(old)?;
-        extent::check_paths(&patched, Some(old))?;
+        extent::check(&patched, Some(old))?;
         if matches!(self.form, Form::Strategic) {
             // Such a patch is made on the object's fields, of which its kind is none.
             trireme_machinery::meta::set_gvk(&mut patched, &self.kind.gvk());

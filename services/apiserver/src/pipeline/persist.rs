@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::engine::Engine;
 use super::fence::{claim_lost, moved_on, object_name};
 use crate::contract::{Companion, Context, Stored};
+use crate::error::Error;
 use crate::input::{decode, wording};
 use crate::storage::txn::Change;
 use crate::storage::{Outcome, Transaction, causes, codec};
@@ -168,7 +169,8 @@ impl Engine {
         Ok(Committed::Done(Arc::new(stored)))
     }
 
-    async fn transact(&self, context: &Context, transaction: &Transaction) -> Result<Outcome, Status> {
+    /// Runs a transaction as a step of the request.
+    pub(super) async fn transact(&self, context: &Context, transaction: &Transaction) -> Result<Outcome, Status> {
         let run = transaction.run(&self.client, context.deadline);
         let span = context.step("store.txn");
         span.attribute("store.changes", transaction.changes.len() as i64);
@@ -207,7 +209,11 @@ impl Engine {
 
     /// A value as the store answered it.
     pub(crate) async fn decode_stored(&self, kind: &Kind, kv: &KeyValue) -> Result<Stored, Status> {
-        let codec = self.codec(kind)?;
+        Ok(self.decode_with(&self.codec(kind)?, kv).await?)
+    }
+
+    /// The same, where it matters that an error is the value's.
+    pub(super) async fn decode_with(&self, codec: &codec::Codec, kv: &KeyValue) -> Result<Stored, Error> {
         let key = String::from_utf8_lossy(&kv.key);
         self.sealing.learn(std::iter::once(&kv.value)).await;
         let opened = self.sealing.open(&codec.kind.group_resource(), &key, &kv.value)?;

@@ -54,7 +54,8 @@ impl Engine {
     ) -> Result<Answer, Status> {
         let write = self.updating(context, target, SCALE, options, Admit::Yes);
         let mut rescale = Rescale { change, write, options, paths: paths(&target.kind)? };
-        let options = WriteOptions { owned: true, ..options.clone() };
+        // Book is kept of the Scale; without a manager none is kept of the object as well.
+        let options = WriteOptions { field_manager: String::new(), ..options.clone() };
         let updated = self.update_object(context, target, SCALE, &mut rescale, &options, Admit::No).await?;
         answer(&target.kind, &updated.object.value())
     }

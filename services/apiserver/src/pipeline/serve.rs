@@ -13,14 +13,14 @@ use trireme_machinery::status::Status;
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::{ERROR_TYPE, HTTP_STATUS, OBJECT, REVISION};
 
-use super::Answer;
 use super::audit::{self, Record};
 use super::engine::Engine;
 use super::limit::{Place, is_long};
+use super::{Answer, measure};
 use crate::auth::{Attributes, Selectors, impersonation};
 use crate::contract::context::Impersonator;
 use crate::contract::record::{Ending, Terms};
-use crate::contract::{Context, Request, RequestInfo, UserInfo};
+use crate::contract::{Context, Request, UserInfo};
 use crate::error::overdue;
 use crate::flowcontrol::Flow;
 
@@ -338,14 +338,6 @@ impl Engine {
         Ok(arrived + asked.map_or(most, |asked| asked.min(most)))
     }
 
-    /// Group and resource as metrics name them: only those that there are.
-    fn measured(&self, info: &RequestInfo) -> (String, String) {
-        match self.kinds().by_resource(&info.group, &info.version, &info.resource) {
-            Some(kind) => (kind.group.clone(), kind.plural.clone()),
-            None => Default::default(),
-        }
-    }
-
     /// Counts an answer. What comes back is to be recorded of it.
     fn close(
         &self,
@@ -372,28 +364,10 @@ impl Engine {
                 span.fail(outcome.as_ref().err().map(|status| status.message.clone()).unwrap_or_default());
             }
         }
-        let (group, resource) = self.measured(&context.info);
-        let labels = [
-            ("verb", measured_verb(&context.info.verb)),
-            ("group", group),
-            ("resource", resource),
-            ("code", code.to_string()),
-        ];
-        metrics::counter!("apiserver_request_total", &labels).increment(1);
-        metrics::histogram!("apiserver_request_duration_seconds", &labels[..3]).record(arrived.elapsed().as_secs_f64());
+        measure::count(&self.kinds(), request, code, arrived.elapsed());
         let audit = self.audit.as_ref()?;
         let step = span.in_scope(|| context.step("audit"));
         audit.answered(context, request, outcome, code, step)
-    }
-}
-
-/// What a request's verb is called in metrics: anybody may ask with any method, and each name is kept for ever.
-fn measured_verb(verb: &str) -> String {
-    match verb {
-        "head" => "GET".to_owned(),
-        "get" | "list" | "watch" | "create" | "post" | "update" | "put" | "patch" | "delete" | "deletecollection"
-        | "options" => verb.to_ascii_uppercase(),
-        _ => "other".to_owned(),
     }
 }
 

@@ -342,8 +342,11 @@ fn uid_conflict(target: &Target, key: &str, wanted: &str, found: &str) -> Status
 
 /// What upstream's storage says of the object at a key whose `field` is not the one that is wanted.
 pub(crate) fn precondition_failed(key: &str, field: &str, wanted: &str, found: &str) -> String {
-    format!(
-        "StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: \
-         Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {found}"
-    )
+    let why = format!("Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {found}");
+    invalid_object(key, &why)
+}
+
+/// How upstream's storage refuses a write for what it finds at a key.
+pub(super) fn invalid_object(key: &str, why: &str) -> String {
+    format!("StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: {why}")
 }

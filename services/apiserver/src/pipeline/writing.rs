@@ -27,7 +27,7 @@ use super::update;
 use crate::admission::{Attributes, Operation, Reinvocation, Versions};
 use crate::auth::{devices, escalation};
 use crate::contract::{Companion, Context, Stored};
-use crate::error::TOO_LARGE;
+use crate::error::Error;
 use crate::input::options::WriteOptions;
 
 /// One write, with what all its tries share.
@@ -117,6 +117,9 @@ impl Writing<'_> {
     pub(super) async fn judge(&self, object: &mut Value, old: Option<Old<'_>>) -> Result<Vec<Companion>, Status> {
         let (context, kind) = (self.context, &self.target.kind);
         let before = old.map(|(_, before)| before);
+        if let Some(error) = kind.custom.as_ref().and_then(|custom| custom.check_defaulted(object, before)) {
+            return Err(kind.invalid(meta::name(object), vec![error]));
+        }
         let companions = self.companions(object, before).await?;
         match before {
             None => {
@@ -125,6 +128,7 @@ impl Writing<'_> {
             }
             Some(before) => update::prepare(context, kind, self.subresource, object, before),
         }
+        self.forbid_escalation(object, before).await?;
         let guard = devices::Guard { context, authorizer: &self.engine.parts()?.authorizer, objects: self.engine };
         let mut errors = guard.errors(kind, self.subresource, object, before).await;
         errors.extend(context.step("validate").in_scope(|| self.errors(object, old)));
@@ -172,31 +176,29 @@ impl Writing<'_> {
         if self.admit == Admit::No {
             return Ok(());
         }
-        let parts = self.engine.parts()?;
-        let kind = &self.target.kind;
-        if kind.group == "rbac.authorization.k8s.io" && !self.context.internal {
-            let write = escalation::Write {
-                user: &self.context.user,
-                resource: &kind.plural,
-                namespace: &self.target.namespace,
-                name: &self.target.name,
-                object,
-                old,
-            };
-            let judge = parts.authorizer.judge();
-            judge.settle(self.context.deadline, || escalation::check(&judge, &write)).await?;
-        }
         let attributes = self.attributes(Some(object), old);
-        parts.admission.validate(&attributes).instrument(self.context.step("admit.validate")).await
+        self.engine.parts()?.admission.validate(&attributes).instrument(self.context.step("admit.validate")).await
     }
 
-    /// Lets plugins refuse a delete.
-    pub(super) async fn allow_delete(&self, old: &Value) -> Result<(), Status> {
+    /// Refuses a role or a binding that gives more than its writer holds.
+    async fn forbid_escalation(&self, object: &Value, old: Option<&Value>) -> Result<(), Status> {
+        let Target { kind, namespace, name } = self.target;
+        if kind.group != "rbac.authorization.k8s.io" || self.admit == Admit::No || self.context.internal {
+            return Ok(());
+        }
+        let write =
+            escalation::Write { user: &self.context.user, resource: &kind.plural, namespace, name, object, old };
+        let judge = self.engine.parts()?.authorizer.judge();
+        judge.settle(self.context.deadline, || escalation::check(&judge, &write)).await
+    }
+
+    /// Lets plugins refuse a delete with these options.
+    pub(super) async fn allow_delete(&self, old: &Value, options: &Value) -> Result<(), Status> {
         if self.admit == Admit::No {
             return Ok(());
         }
         let chain = &self.engine.parts()?.admission;
-        let mut attributes = self.attributes(None, Some(old));
+        let mut attributes = Attributes { options, ..self.attributes(None, Some(old)) };
         chain.mutate(&mut attributes).await?;
         chain.validate(&attributes).await
     }
@@ -221,7 +223,7 @@ impl Writing<'_> {
         loop {
             let write = Write { kind: &stored_kind, key, old, new: new.as_ref(), companions: &companions };
             match engine.commit(self.context, write).await {
-                Err(refusal) if self.sheds_managers && refusal.message == TOO_LARGE => {
+                Err(refusal) if self.sheds_managers && refusal == Error::TooLarge.status() => {
                     new.as_mut().and_then(|new| tree::remove(new, &["metadata", "managedFields"])).ok_or(refusal)?;
                 }
                 outcome => return outcome,

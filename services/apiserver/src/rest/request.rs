@@ -18,6 +18,15 @@ use crate::pipeline::Engine;
 /// How large a body may be.
 const MAX_BODY: usize = 3 << 20;
 
+/// How large a head may be: what actix takes over HTTP/1.1.
+const MAX_HEAD: usize = 128 << 10;
+
+/// Whether a head is too large to be looked at, counted as in RFC 9113, 6.5.2. Over HTTP/2 a few bytes can repeat a header until
+/// there are megabytes of it, which would be copied, answered and audited.
+pub(super) fn is_too_large(http: &HttpRequest) -> bool {
+    http.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum::<usize>() > MAX_HEAD
+}
+
 /// Everything but the body.
 pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
     let headers = http.headers();

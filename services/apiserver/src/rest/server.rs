@@ -24,7 +24,7 @@ use super::accept::{self, Form, Objects};
 use super::around::Around;
 use super::encode::Style;
 use super::held;
-use super::request::{read_body, read_head};
+use super::request::{is_too_large, read_body, read_head};
 use super::{respond, websocket};
 use crate::contract::{Context, Request, UserInfo};
 use crate::pipeline::{Engine, PANICKED, Served};
@@ -101,6 +101,9 @@ fn note_peer(connection: &TlsStream<TcpStream>, data: &mut Extensions) {
 }
 
 async fn handle(state: web::Data<State>, http: HttpRequest, payload: Payload) -> HttpResponse {
+    if is_too_large(&http) {
+        return HttpResponse::RequestHeaderFieldsTooLarge().finish();
+    }
     let head = read_head(&http, &state.engine);
     let _guest = match state.around.enter(&http, &head) {
         Ok(guest) => guest,

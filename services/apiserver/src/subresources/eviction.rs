@@ -14,7 +14,7 @@ use super::binding::set_condition;
 use super::{Subresources, done};
 use crate::contract::{Context, Request};
 use crate::input::decode;
-use crate::input::options::DeleteOptions;
+use crate::input::delete_options::{DeleteOptions, UNSAFE};
 use crate::pipeline::{Answer, check_preconditions, match_namespace};
 
 /// How often a write that lost a race is tried again.
@@ -23,8 +23,6 @@ const TRIES: usize = 20;
 const MOST_DISRUPTED: usize = 2000;
 /// The condition of a budget that has room.
 const ALLOWED: &str = "DisruptionAllowed";
-/// The option that deletes what can't be read.
-const UNSAFE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 const REFUSED: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
 impl Subresources {

@@ -1,14 +1,11 @@
 //! Forms of names and texts: `format.dns1123Label().validate(name)` says what is wrong with a name.
 
-use std::sync::LazyLock;
-
-use ::regex::Regex;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::civil::Date;
 use trireme_machinery::names::{self, mask_trailing_dash};
 
-use super::{regex, urls};
+use super::urls;
 use crate::error::Error;
 use crate::function::{Body, Function, price};
 use crate::meter::Meter;
@@ -17,8 +14,7 @@ use crate::value::{Named, Value};
 
 const NAME: &str = "kubernetes.NamedFormat";
 /// The form of a UUID.
-static UUID: LazyLock<Option<Regex>> =
-    LazyLock::new(|| regex::compile("(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{12}$").ok());
+const UUID: &str = "(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{12}$";
 /// The longest expression that estimates reckon with.
 const LONGEST: u64 = 128;
 
@@ -72,7 +68,9 @@ static FORMATS: [Format; 13] = [
     Format {
         call: "format.uuid",
         name: "uuid",
-        check: |text| unless(UUID.as_ref().is_some_and(|uuid| uuid.is_match(text)), "does not match the UUID format"),
+        check: |text| {
+            unless(crate::pattern(UUID).is_ok_and(|uuid| uuid.is_match(text)), "does not match the UUID format")
+        },
         pattern: 73,
     },
     Format {

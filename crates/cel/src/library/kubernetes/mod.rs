@@ -6,7 +6,7 @@ mod format;
 mod ip;
 mod jsonpatch;
 mod quantity;
-pub(crate) mod regex;
+mod regex;
 mod semver;
 pub(super) mod urls;
 

@@ -55,9 +55,15 @@ impl Rules {
     }
 
     /// The rules that the default of a schema breaks, when it stays or when it is new. All defaults share one `meter`.
-    pub(crate) fn check_default(props: &Props, default: &Value, at: &Path, meter: &mut Meter) -> ErrorList {
+    pub(crate) fn check_default(
+        props: &Props,
+        default: &Value,
+        at: &Path,
+        meter: &mut Meter,
+        interrupt: Option<&Interrupt>,
+    ) -> ErrorList {
         let Some(rules) = Self::compile(props, props.embedded) else { return ErrorList::new() };
-        let mut checker = Checker::new(std::mem::replace(meter, Meter::new(0)), None, false);
+        let mut checker = Checker::new(std::mem::replace(meter, Meter::new(0)), interrupt, false);
         for value in [Some(default), None] {
             if checker.errors.is_empty() {
                 _ = checker.value(&rules, props, default, Before { value, same: false, ratchets: false }, at);

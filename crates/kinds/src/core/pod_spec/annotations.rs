@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
+use trireme_machinery::meta::MIRROR;
 use trireme_machinery::path::Path;
 
 use super::paths::local_path;
@@ -27,7 +28,6 @@ pub(crate) fn of_pod(pod: &Value, errors: &mut ErrorList) {
 
 /// Of those of a Pod or of a template.
 pub(super) fn validate(annotations: &Value, spec: &Node<'_>, at: &Path, errors: &mut ErrorList) {
-    const MIRROR: &str = "kubernetes.io/config.mirror";
     const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
     if let Some(mirror) = annotations[MIRROR].as_str()
         && spec.is_empty("nodeName")

@@ -8,6 +8,7 @@ use std::collections::HashSet;
 
 use serde_json::{Map, Value};
 use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::meta::MIRROR;
 use trireme_machinery::path::Path;
 
 use super::pod_spec::{self, APP_ARMOR};
@@ -18,7 +19,6 @@ use crate::internal::difference;
 pub(crate) use containers::{ephemeral_containers, prepare_ephemeral_containers, prepare_resize, resize};
 pub(crate) use status::status;
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
 const UPDATABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,\
                          `spec.tolerations` (only additions to existing tolerations),\
                          `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";

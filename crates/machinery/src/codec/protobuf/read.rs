@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Number, Value};
 
 use super::MAGIC;
-use super::wire::{Wire, broken, bytes, fields, number};
+use super::wire::{Wire, broken, bytes, fields, number, varint};
 use crate::codec::json;
 use crate::schema::{Object, Schema, Shape, TypeId};
 use crate::{Error, time, tree};
@@ -149,13 +149,22 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// One occurrence of a field: lists and maps grow, everything else is replaced.
+    /// One occurrence of a field: lists, maps and objects grow, everything else is replaced.
     fn add(&self, ty: TypeId, wire: Wire<'_>, depth: usize, into: &mut Value) -> Result<(), Error> {
         match self.schema.shape(ty) {
-            Shape::List { of, .. } => {
-                let item = self.value(*of, wire, depth)?;
-                tree::push(into, item);
-            }
+            Shape::List { of, .. } => match (self.schema.shape(*of), wire) {
+                // Packed, as other languages write them.
+                (Shape::Bool | Shape::Int32 | Shape::Int64, Wire::Bytes(mut rest)) => {
+                    while !rest.is_empty() {
+                        tree::push(into, self.value(*of, Wire::Varint(varint(&mut rest)?), depth)?);
+                    }
+                }
+                _ => tree::push(into, self.value(*of, wire, depth)?),
+            },
+            Shape::Object(object) => match (into, wire) {
+                (Value::Object(known), Wire::Bytes(message)) => self.object(object, &[], message, depth, known)?,
+                (into, _) => *into = self.value(ty, wire, depth)?,
+            },
             Shape::Map { of, .. } => {
                 let Wire::Bytes(entry) = wire else { return Err(broken("a map entry that is no message")) };
                 let key = text(bytes(entry, 1)?.unwrap_or_default())?;

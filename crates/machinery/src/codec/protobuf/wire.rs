@@ -49,7 +49,7 @@ fn next<'a>(rest: &mut &'a [u8]) -> Result<(u32, Wire<'a>), Error> {
     Ok((number, wire))
 }
 
-fn varint(rest: &mut &[u8]) -> Result<u64, Error> {
+pub(super) fn varint(rest: &mut &[u8]) -> Result<u64, Error> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
         let (byte, tail) = rest.split_first().ok_or_else(|| broken("unexpected EOF"))?;

@@ -7,7 +7,7 @@ use trireme_machinery::go;
 
 use super::standard::{Pod, Violation};
 use super::words::{bad_field, containers, named, plural, quoted, setters, text};
-use crate::admission::pod::{self, items};
+use crate::pod::{self, items};
 
 const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 

@@ -20,9 +20,9 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{meta, tree};
 
 use super::namespace::Namespaces;
-use super::pod::{self, items};
 use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
+use crate::pod::{self, items};
 use policies::Policies;
 use settings::Settings;
 use standard::Level;

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::baseline::{any_proc_mount, confines};
 use super::standard::{Pod, Violation};
 use super::words::{bad_field, containers, named, plural, quoted, setters, text};
-use crate::admission::pod::{self, items};
+use crate::pod::{self, items};
 
 pub(super) fn privilege_escalation(pod: &Pod<'_>) -> Option<Violation> {
     if !pod.since(8) || (pod.since(25) && pod.is_windows()) {

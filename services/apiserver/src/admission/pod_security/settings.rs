@@ -10,8 +10,8 @@ use trireme_machinery::path::Path;
 
 use super::policies::Policies;
 use super::standard::{Level, Policy};
-use crate::admission::pod::text;
 use crate::admission::{Attributes, configuration};
+use crate::pod::text;
 
 /// Versions of it, which say the same.
 const VERSIONS: [&str; 3] = [

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::admission::pod;
+use crate::pod;
 
 /// `"a", "b"`.
 pub(super) fn quoted<S: AsRef<str>>(items: impl IntoIterator<Item = S>) -> String {

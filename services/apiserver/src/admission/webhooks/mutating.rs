@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use trireme_kinds::Kind;
 use trireme_machinery::codec::deep;
 use trireme_machinery::go::quote;
+use trireme_machinery::meta;
 use trireme_machinery::patch::json::Patch;
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
@@ -78,6 +79,9 @@ impl MutatingAdmissionWebhook {
         let kind = matched.body(&self.objects.reader().kinds());
         let kind = kind.ok_or_else(|| internal(format!("no kind {} is registered", matched.gvk)))?;
         let patched = patch.apply(object).map_err(|error| internal(error.to_string()))?;
+        if !meta::gvk(&patched).kind.is_empty() && meta::gvk(&patched) != meta::gvk(object) {
+            return Err(internal(format!("admission webhook {} changed the object's kind", quote(&webhook.name))));
+        }
         let decoded = decode::decode(&kind, patched, Strictness::Ignore);
         let (mut changed, _) = decoded.map_err(|status| internal(status.message))?;
         let differs = changed != *object;

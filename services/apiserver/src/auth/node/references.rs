@@ -3,7 +3,7 @@
 use serde_json::Value;
 use trireme_machinery::tree::items;
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
+use crate::pod::{config_map_names, is_mirror, secret_names};
 
 /// Kinds of objects that pods refer to by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,27 +18,15 @@ pub(super) enum Reference {
 /// Whether the pod refers to the object of this kind and name in its namespace. A mirror pod refers to nothing: a
 /// node makes it, and must not gain by it.
 pub(super) fn pod_refers(pod: &Value, what: Reference, name: &str) -> bool {
-    if pod.pointer("/metadata/annotations").is_some_and(|all| all.get(MIRROR).is_some()) {
+    if is_mirror(pod) {
         return false;
     }
     let spec = &pod["spec"];
     match what {
         Reference::ServiceAccount => spec["serviceAccountName"] == name,
-        Reference::Secret => {
-            items(&spec["imagePullSecrets"]).any(|secret| secret["name"] == name)
-                || environment(spec)
-                    .any(|source| source["secretKeyRef"]["name"] == name || source["secretRef"]["name"] == name)
-                || volumes(spec).any(|volume| volume_secret(volume, name))
-        }
-        Reference::ConfigMap => {
-            environment(spec)
-                .any(|source| source["configMapKeyRef"]["name"] == name || source["configMapRef"]["name"] == name)
-                || volumes(spec).any(|volume| {
-                    volume["configMap"]["name"] == name
-                        || items(&volume["projected"]["sources"]).any(|source| source["configMap"]["name"] == name)
-                })
-        }
-        Reference::Claim => volumes(spec).any(|volume| {
+        Reference::Secret => secret_names(spec).any(|named| named == name),
+        Reference::ConfigMap => config_map_names(spec).any(|named| named == name),
+        Reference::Claim => items(&spec["volumes"]).any(|volume| {
             volume["persistentVolumeClaim"]["claimName"] == name
                 || (volume["ephemeral"].is_object() && is_joined(name, &pod["metadata"]["name"], &volume["name"]))
         }),
@@ -48,28 +36,6 @@ pub(super) fn pod_refers(pod: &Value, what: Reference, name: &str) -> bool {
                 || pod["status"]["extendedResourceClaimStatus"]["resourceClaimName"] == name
         }
     }
-}
-
-fn volumes(spec: &Value) -> impl Iterator<Item = &Value> {
-    items(&spec["volumes"])
-}
-
-/// Where the containers' environments come from: `valueFrom` of single variables, and whole sources.
-fn environment(spec: &Value) -> impl Iterator<Item = &Value> {
-    let containers =
-        ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(|list| items(&spec[list]));
-    containers.flat_map(|container| {
-        let single = items(&container["env"]).map(|variable| &variable["valueFrom"]);
-        single.chain(items(&container["envFrom"]))
-    })
-}
-
-fn volume_secret(volume: &Value, name: &str) -> bool {
-    volume["secret"]["secretName"] == name
-        || volume["azureFile"]["secretName"] == name
-        || items(&volume["projected"]["sources"]).any(|source| source["secret"]["name"] == name)
-        || volume["csi"]["nodePublishSecretRef"]["name"] == name
-        || volume.as_object().into_iter().flatten().any(|(_, source)| source["secretRef"]["name"] == name)
 }
 
 /// The claim of an ephemeral volume is called `<pod>-<volume>`.
@@ -100,6 +66,7 @@ pub(super) fn volume_refers(volume: &Value, namespace: &str, name: &str) -> bool
 mod tests {
     use super::*;
     use serde_json::json;
+    use trireme_machinery::meta::MIRROR;
 
     #[test]
     fn finds_what_a_pod_needs() {

@@ -73,6 +73,9 @@ impl Web {
     }
 
     async fn ask(&self, url: &Url, token: &str) -> Result<Response<Incoming>, String> {
+        if url.scheme() != "https" {
+            return Err("URL scheme must be https".to_owned());
+        }
         let named = url.host_str().unwrap_or_default();
         let host = named.trim_matches(['[', ']']);
         let place = Place {
@@ -80,7 +83,7 @@ impl Web {
             port: url.port_or_known_default().unwrap_or(443),
             foreign: false,
             patience: PATIENCE,
-            tls: (url.scheme() == "https").then(|| (host, self.tls.clone())),
+            tls: Some((host, self.tls.clone())),
         };
         let value = |text: &str| HeaderValue::from_str(text).map_err(|error| error.to_string());
         let mut headers = HeaderMap::new();
@@ -126,5 +129,12 @@ mod tests {
             let headers = HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static(value))]);
             assert_eq!(life(&headers), Duration::from_secs(seconds), "{value}");
         }
+    }
+
+    /// Whoever could change keys on their way could sign for anybody.
+    #[tokio::test]
+    async fn nothing_is_fetched_in_the_clear() {
+        let refusal = Web::new("").unwrap().get("http://127.0.0.1:1/keys", "").await.err().unwrap();
+        assert!(refusal.ends_with("URL scheme must be https"), "{refusal}");
     }
 }

@@ -1,0 +1,49 @@
+//! As many errors as are worth an answer. Each may repeat a long path, a pattern or a whole `enum`.
+
+use serde_json::Value;
+use trireme_machinery::field::{Error, ErrorList};
+
+const MOST_ERRORS: usize = 1000;
+const MOST_BYTES: usize = 1 << 20;
+
+/// The first errors that were found.
+#[derive(Default)]
+pub(super) struct Findings {
+    errors: ErrorList,
+    bytes: usize,
+}
+
+impl Findings {
+    /// Adds an error, unless there are enough.
+    pub(super) fn push(&mut self, error: Error) {
+        if !self.is_full() {
+            let shown = error.bad_value.as_ref().map(Value::to_string).unwrap_or_default();
+            self.bytes += size_of::<Error>() + error.field.len() + error.detail.len() + shown.len();
+            self.errors.push(error);
+        }
+    }
+
+    pub(super) fn extend(&mut self, others: Self) {
+        others.errors.into_iter().for_each(|error| self.push(error));
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.errors.len() >= MOST_ERRORS || self.bytes >= MOST_BYTES
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.errors.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.errors.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn into_errors(self) -> ErrorList {
+        self.errors
+    }
+}

@@ -1,0 +1,91 @@
+//! Whether an object has room for its defaults.
+//!
+//! A default stands once in a schema and in every item of a list: a small object can stand for gigabytes. Such an object gets no
+//! defaults and can't be written. If its definition makes it so afterwards it is served as it is stored, and can be deleted.
+
+use serde_json::Value;
+use trireme_machinery::field;
+use trireme_machinery::path::Path;
+
+use super::Custom;
+use crate::apiextensions::{Child, Props};
+
+/// The bytes that defaults may add: as many as a request may have.
+const ROOM: usize = 3 << 20;
+/// What a value counts beside its text.
+const VALUE: usize = 8;
+
+impl Custom {
+    /// Whether an object has room for its defaults.
+    pub(crate) fn may_default(&self, object: &Value) -> bool {
+        fit(&self.props, object)
+    }
+
+    /// What is wrong with an object that did not get its defaults, unless only its metadata differ from `old`.
+    ///
+    /// To be asked before any part of it is dropped or reset: the rest would be judged without defaults, and read with them.
+    pub fn check_defaulted(&self, object: &Value, old: Option<&Value>) -> Option<field::Error> {
+        fn content(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+            object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata")
+        }
+        let is_sound = self.may_default(object) || old.is_some_and(|old| content(old).eq(content(object)));
+        (!is_sound).then(|| field::forbidden(&Path::nil(), format!("defaults may not add more than {ROOM} bytes")))
+    }
+}
+
+/// Whether all defaults that an object lacks fit into the [`ROOM`].
+pub(super) fn fit(props: &Props, object: &Value) -> bool {
+    room_left(props, object, ROOM).is_some()
+}
+
+/// What is left of `room` when a value has its defaults.
+fn room_left(props: &Props, value: &Value, room: usize) -> Option<usize> {
+    match value {
+        Value::Null if !props.nullable => with_default(props, "", room),
+        Value::Array(items) => match props.item() {
+            Some(item) => items.iter().try_fold(room, |room, value| room_left(item, value, room)),
+            None => Some(room),
+        },
+        Value::Object(fields) => {
+            let mut absent =
+                props.properties.iter().filter(|(name, field)| field.default.is_some() && !fields.contains_key(*name));
+            let room = absent.try_fold(room, |room, (name, field)| with_default(field, name, room))?;
+            let mut given =
+                fields.iter().filter_map(|(name, value)| Some((props.child(name).and_then(Child::props)?, value)));
+            given.try_fold(room, |room, (field, value)| room_left(field, value, room))
+        }
+        _ => Some(room),
+    }
+}
+
+/// The same of a default that is put under a name. It gets defaults itself.
+fn with_default(props: &Props, name: &str, room: usize) -> Option<usize> {
+    let Some(default) = props.default.as_ref().filter(|default| !default.is_null()) else { return Some(room) };
+    room_left(props, default, room.checked_sub(name.len() + size(default))?)
+}
+
+fn size(value: &Value) -> usize {
+    let within = match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(size).sum(),
+        Value::Object(fields) => fields.iter().map(|(name, value)| name.len() + size(value)).sum(),
+        _ => 0,
+    };
+    VALUE + within
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn defaults_within_defaults_count() {
+        let fits = |levels: usize| {
+            let doubled = |inner, _| json!({"properties": {"a": {"items": inner, "default": [{}, {}]}}});
+            fit(&serde_json::from_value((0..levels).fold(json!({}), doubled)).unwrap(), &json!({}))
+        };
+        assert!(fits(10) && !fits(20));
+    }
+}

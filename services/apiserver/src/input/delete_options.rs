@@ -1,0 +1,158 @@
+//! The options of a delete, out of its body or its query, checked as upstream's `ValidateDeleteOptions` does.
+
+use serde_json::{Value, json};
+use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::path::Path;
+use trireme_machinery::status::Status;
+use trireme_machinery::tree;
+
+use super::delete_body;
+use super::options::{check_dry_run, flag, integer, refuse};
+use crate::contract::Request;
+
+/// The option that deletes what can't be read.
+pub(crate) const UNSAFE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
+
+/// What becomes of the dependents of a deleted object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Propagation {
+    /// They stay.
+    Orphan,
+    /// They go later.
+    Background,
+    /// They go first.
+    Foreground,
+}
+
+/// DeleteOptions.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DeleteOptions {
+    /// Do everything but delete.
+    pub(crate) dry_run: bool,
+    /// Seconds until it is gone for good.
+    pub(crate) grace: Option<i64>,
+    /// The uid it must have.
+    pub(crate) uid: Option<String>,
+    /// The resourceVersion it must have.
+    pub(crate) resource_version: Option<String>,
+    /// The old form of the propagation.
+    pub(crate) orphan_dependents: Option<bool>,
+    /// What becomes of its dependents.
+    pub(crate) propagation: Option<Propagation>,
+    /// Whether [`UNSAFE`] is set.
+    pub(crate) is_unsafe: bool,
+}
+
+// === impl Propagation ===
+
+impl Propagation {
+    fn parse(text: &str) -> Option<Self> {
+        match text {
+            "Orphan" => Some(Self::Orphan),
+            "Background" => Some(Self::Background),
+            "Foreground" => Some(Self::Foreground),
+            _ => None,
+        }
+    }
+}
+
+// === impl DeleteOptions ===
+
+impl DeleteOptions {
+    /// Of a delete or a deletecollection. With a body the query is not looked at.
+    pub(crate) fn read(request: &Request) -> Result<Self, Status> {
+        let options = Self::from_value(&delete_body::read(request)?.map_or_else(|| of_query(request), Ok)?)?;
+        if options.is_unsafe && request.info.verb == "deletecollection" {
+            let why = "is not allowed with DELETECOLLECTION, try again after removing the option";
+            refuse("DeleteOptions", vec![field::invalid(&Path::new(UNSAFE), &true, why)])?;
+        }
+        Ok(options)
+    }
+
+    /// From a DeleteOptions object.
+    pub(crate) fn from_value(options: &Value) -> Result<Self, Status> {
+        refuse("DeleteOptions", validate(options))?;
+        let precondition = |name: &str| options["preconditions"][name].as_str().map(str::to_owned);
+        Ok(Self {
+            dry_run: !tree::list(options, &["dryRun"]).is_empty(),
+            grace: options["gracePeriodSeconds"].as_i64(),
+            uid: precondition("uid"),
+            resource_version: precondition("resourceVersion"),
+            orphan_dependents: options["orphanDependents"].as_bool(),
+            propagation: options["propagationPolicy"].as_str().and_then(Propagation::parse),
+            is_unsafe: options[UNSAFE] == true,
+        })
+    }
+
+    /// As an object, which those get who are asked about the deletion.
+    pub(crate) fn object(&self) -> Value {
+        of_fields([
+            (&["gracePeriodSeconds"], json!(self.grace)),
+            (&["preconditions", "uid"], json!(self.uid)),
+            (&["preconditions", "resourceVersion"], json!(self.resource_version)),
+            (&["orphanDependents"], json!(self.orphan_dependents)),
+            (&["propagationPolicy"], json!(self.propagation.map(|policy| format!("{policy:?}")))),
+            (&["dryRun"], json!(self.dry_run.then_some(["All"]))),
+        ])
+    }
+}
+
+/// The DeleteOptions object that a query stands for.
+fn of_query(request: &Request) -> Result<Value, Status> {
+    Ok(of_fields([
+        (&["gracePeriodSeconds"], json!(integer(request, "gracePeriodSeconds")?)),
+        (&["preconditions", "uid"], json!(request.param("uid"))),
+        (&["preconditions", "resourceVersion"], json!(request.param("resourceVersion"))),
+        (&["orphanDependents"], json!(flag(request, "orphanDependents"))),
+        (&["propagationPolicy"], json!(request.param("propagationPolicy").filter(|policy| !policy.is_empty()))),
+        (&["dryRun"], request.params("dryRun").collect()),
+        (&[UNSAFE], json!(flag(request, UNSAFE))),
+    ]))
+}
+
+/// A DeleteOptions object with those of the fields that are not null.
+fn of_fields<const N: usize>(fields: [(&[&str], Value); N]) -> Value {
+    let mut object = json!({"kind": "DeleteOptions", "apiVersion": "meta.k8s.io/v1"});
+    for (path, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
+        tree::set(&mut object, path, value);
+    }
+    object
+}
+
+fn validate(options: &Value) -> ErrorList {
+    let is_set = |name: &str| !options[name].is_null();
+    let mut errors = ErrorList::new();
+    if let Some(policy) = options["propagationPolicy"].as_str() {
+        let at = Path::new("propagationPolicy");
+        if is_set("orphanDependents") {
+            errors.push(field::invalid(&at, policy, "orphanDependents and deletionPropagation cannot be both set"));
+        }
+        if Propagation::parse(policy).is_none() {
+            errors.push(field::not_supported(&at, &policy, ["Foreground", "Background", "Orphan", "nil"]));
+        }
+    }
+    errors.extend(check_dry_run(tree::items(&options["dryRun"]).filter_map(Value::as_str)));
+    for other in ["propagationPolicy", "orphanDependents", "gracePeriodSeconds", "preconditions"] {
+        if options[UNSAFE] == true && is_set(other) {
+            errors.push(field::invalid(&Path::new(UNSAFE), &true, format!("cannot be set together with .{other}")));
+        }
+    }
+    errors
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_body_goes_before_the_query() {
+        let query = [("gracePeriodSeconds", "3"), ("propagationPolicy", "Orphan")];
+        let query = query.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let mut request = Request { query, content_type: "application/json".to_owned(), ..Request::default() };
+        let from_query = DeleteOptions::read(&request).unwrap();
+        assert_eq!((from_query.grace, from_query.propagation), (Some(3), Some(Propagation::Orphan)));
+        request.body = json!({"preconditions": {"uid": "u"}, "dryRun": ["All"]}).to_string().into();
+        let from_body = DeleteOptions::read(&request).unwrap();
+        assert_eq!((from_body.grace, from_body.uid.as_deref(), from_body.dry_run), (None, Some("u"), true));
+    }
+}

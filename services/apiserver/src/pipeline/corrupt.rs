@@ -1,0 +1,69 @@
+//! Deleting an object that can't be read any more, as when its encryption key is lost
+//! ([KEP-3926](https://kep.k8s.io/3926)). Until it is gone, no list that would hold it can be answered.
+//!
+//! Nothing of it is known, so neither finalizers nor admission have a say. That is why it takes a permission of its own.
+
+use trireme_machinery::status::{Details, Status};
+
+use super::Answer;
+use super::engine::{Engine, Target};
+use super::update::invalid_object;
+use crate::auth::Attributes;
+use crate::contract::Context;
+use crate::storage::txn::Change;
+use crate::storage::{Outcome, Transaction};
+
+/// What the caller must be allowed to do, beside `delete`.
+const VERB: &str = "unsafe-delete-ignore-read-errors";
+/// Marks the audit record of such a request.
+const ANNOTATION: &str = "apiserver.k8s.io/unsafe-delete-ignore-read-error";
+
+impl Engine {
+    /// Removes the object's key from the store, unless its value can be read: that is a conflict.
+    pub(super) async fn delete_corrupt(
+        &self,
+        context: &Context,
+        target: &Target,
+        dry_run: bool,
+    ) -> Result<Answer, Status> {
+        context.annotate(ANNOTATION, "");
+        self.may_delete_corrupt(context, target).await?;
+        let key = self.key(&target.kind, &target.namespace, &target.name);
+        let conflict = |why: &str| Status::conflict(&target.resource(), &target.name, invalid_object(&key, why));
+        let codec = self.codec(&target.kind)?;
+        let (found, _) = self.client.get(&key, context.deadline).await?;
+        let found = found.ok_or_else(|| target.not_found())?;
+        if self.decode_with(&codec, &found).await.is_ok() {
+            return Err(conflict("unsafe deletion is not allowed because the object is decodable from storage"));
+        }
+        if !dry_run {
+            let cause = self.cause(context, None, None);
+            let change = Change { key: key.clone(), expected: Some(found.mod_revision), value: None, lease: 0, cause };
+            let Outcome::Written(revision) = self.transact(context, &Transaction::of(change)).await? else {
+                return Err(conflict("the object has been modified"));
+            };
+            context.wrote(revision);
+            self.settle(revision, context).await;
+        }
+        let details = Details { name: target.name.clone(), kind: target.kind.kind.clone(), ..Details::default() };
+        let mut status = Status::success(Some(details));
+        status.code = 200;
+        Ok(Answer::Status(Box::new(status)))
+    }
+
+    async fn may_delete_corrupt(&self, context: &Context, target: &Target) -> Result<(), Status> {
+        if context.fence.is_some() {
+            return Err(Status::bad_request("an unsafe deletion can not be fenced"));
+        }
+        let attributes = Attributes { verb: VERB, ..Attributes::of(&context.info) };
+        let decision = self.parts()?.authorizer.authorize(context, &attributes).await;
+        if decision.allowed() {
+            return Ok(());
+        }
+        let why = match decision.error {
+            Some(error) => format!("error while checking permission for \"{VERB}\", {error}"),
+            None => format!("not permitted to do \"{VERB}\", reason: {}", decision.reason),
+        };
+        Err(Status::forbidden(&target.resource(), &target.name, why))
+    }
+}

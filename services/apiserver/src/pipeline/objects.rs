@@ -1,0 +1,127 @@
+//! [`Objects`]: how the API server's own parts read and write, past the doors and without admission.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use serde_json::Value;
+use trireme_kinds::Kind;
+use trireme_machinery::meta;
+use trireme_machinery::schema::decode::Strictness;
+use trireme_machinery::status::Status;
+
+use super::ObjectBody;
+use super::delete::Deleted;
+use super::engine::{Engine, Target};
+use super::mutation::Admit;
+use super::update::{Change, Updated};
+use crate::contract::{Context, Objects, Reader, Stored};
+use crate::input::delete_options::DeleteOptions;
+use crate::input::options::{ListOptions, WriteOptions};
+
+/// A change that a closure makes.
+struct With<'c, 'k> {
+    change: &'c mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
+    kind: &'k Kind,
+}
+
+#[async_trait]
+impl Change for With<'_, '_> {
+    async fn apply(&mut self, old: Option<&Value>) -> Result<Value, Status> {
+        let mut new = old.cloned().unwrap_or_default();
+        (self.change)(&mut new)?;
+        self.kind.default(&mut new);
+        Ok(new)
+    }
+}
+
+/// What the API server does in its own name, it owns.
+fn own_options(in_own_name: bool) -> WriteOptions {
+    let field_manager = if in_own_name { "kube-apiserver".to_owned() } else { String::new() };
+    WriteOptions { field_manager, ..WriteOptions::default() }
+}
+
+#[async_trait]
+impl Objects for Engine {
+    async fn get(&self, kind: &Arc<Kind>, namespace: &str, name: &str) -> Result<Arc<Stored>, Status> {
+        let context = Context::internal("apiserver");
+        let stored = self.get_object(&context, &place(kind, namespace, name), None).await?;
+        self.in_version(kind, stored).await
+    }
+
+    async fn list(&self, kind: &Arc<Kind>, namespace: &str) -> Result<Vec<Arc<Stored>>, Status> {
+        let context = Context::internal("apiserver");
+        Ok(self.list_objects(&context, &place(kind, namespace, ""), &ListOptions::default()).await?.items)
+    }
+
+    async fn catch_up(&self) -> Result<bool, Status> {
+        self.is_caught_up(&Context::internal("apiserver")).await
+    }
+
+    async fn create(
+        &self,
+        context: &Context,
+        kind: &Arc<Kind>,
+        namespace: &str,
+        object: Value,
+    ) -> Result<Arc<Stored>, Status> {
+        let (mut object, _) = kind.decode(object, Strictness::Ignore)?;
+        kind.default(&mut object);
+        let target = place(kind, namespace, "");
+        let created = self.create_object(context, &target, object, &own_options(context.internal), Admit::No).await?;
+        self.stored(kind, created)
+    }
+
+    async fn update(
+        &self,
+        context: &Context,
+        kind: &Arc<Kind>,
+        namespace: &str,
+        name: &str,
+        subresource: &str,
+        change: &mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
+    ) -> Result<Arc<Stored>, Status> {
+        let mut change = With { change, kind };
+        let target = place(kind, namespace, name);
+        let options = own_options(context.internal || (subresource == "status" && kind.rules.keeps_account));
+        let Updated { object, .. } =
+            self.update_object(context, &target, subresource, &mut change, &options, Admit::No).await?;
+        self.stored(kind, object)
+    }
+
+    async fn delete(
+        &self,
+        context: &Context,
+        kind: &Arc<Kind>,
+        namespace: &str,
+        name: &str,
+        options: &Value,
+    ) -> Result<Value, Status> {
+        let options = DeleteOptions::from_value(options)?;
+        let (deleted, _) = self.delete_object(context, &place(kind, namespace, name), &options, Admit::No).await?;
+        Ok(match deleted {
+            Deleted::Object(body) => body.value(),
+            Deleted::Gone(status) => serde_json::to_value(*status).unwrap_or_default(),
+        })
+    }
+
+    fn reader(&self) -> &dyn Reader {
+        &self.reader
+    }
+}
+
+impl Engine {
+    fn stored(&self, kind: &Arc<Kind>, body: ObjectBody) -> Result<Arc<Stored>, Status> {
+        match body {
+            ObjectBody::Stored(stored) => Ok(stored),
+            ObjectBody::Value(value) => {
+                let key = self.key(kind, meta::namespace(&value), meta::name(&value));
+                let revision = i64::try_from(meta::revision(&value)).unwrap_or(0);
+                Ok(Arc::new(self.codec(kind)?.make(&key, &value, revision, None)))
+            }
+        }
+    }
+}
+
+fn place(kind: &Arc<Kind>, namespace: &str, name: &str) -> Target {
+    Target { kind: kind.clone(), namespace: namespace.to_owned(), name: name.to_owned() }
+}

@@ -1,0 +1,75 @@
+//! Walking a Pod: its containers, and what they take from Secrets and ConfigMaps.
+
+use serde_json::Value;
+use trireme_machinery::meta;
+pub(crate) use trireme_machinery::tree::items;
+
+/// Whether the Pod stands for a static one on a node.
+#[must_use]
+pub(crate) fn is_mirror(pod: &Value) -> bool {
+    meta::annotation(pod, meta::MIRROR).is_some()
+}
+
+/// The way to the Pod in an object that is one or makes some: to what holds its `metadata` and its `spec`.
+#[must_use]
+pub(crate) fn way(group: &str, plural: &str) -> Option<&'static [&'static str]> {
+    match (group, plural) {
+        ("", "pods") => Some(&[]),
+        ("", "podtemplates") => Some(&["template"]),
+        ("", "replicationcontrollers")
+        | ("apps", "replicasets" | "deployments" | "statefulsets" | "daemonsets")
+        | ("batch", "jobs") => Some(&["spec", "template"]),
+        ("batch", "cronjobs") => Some(&["spec", "jobTemplate", "spec", "template"]),
+        _ => None,
+    }
+}
+
+/// The lists of containers in a Pod's spec.
+pub(crate) const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+
+/// All containers of a Pod's spec, each with the list it is in.
+pub(crate) fn containers(spec: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
+    CONTAINERS.into_iter().flat_map(move |list| items(&spec[list]).map(move |container| (list, container)))
+}
+
+/// The value of a string field, or nothing.
+#[must_use]
+pub(crate) fn text<'a>(value: &'a Value, field: &str) -> &'a str {
+    value[field].as_str().unwrap_or_default()
+}
+
+/// The names of the Secrets that a Pod's spec refers to.
+pub(crate) fn secret_names(spec: &Value) -> impl Iterator<Item = &str> {
+    let of_environment =
+        environment(spec).flat_map(|source| [&source["secretKeyRef"]["name"], &source["secretRef"]["name"]]);
+    let of_volumes = items(&spec["volumes"]).flat_map(|volume| {
+        let own = [
+            &volume["secret"]["secretName"],
+            &volume["azureFile"]["secretName"],
+            &volume["csi"]["nodePublishSecretRef"]["name"],
+        ];
+        let of_drivers = volume.as_object().into_iter().flatten().map(|(_, source)| &source["secretRef"]["name"]);
+        own.into_iter().chain(of_drivers).chain(sources(volume).map(|source| &source["secret"]["name"]))
+    });
+    let of_images = items(&spec["imagePullSecrets"]).map(|secret| &secret["name"]);
+    of_images.chain(of_environment).chain(of_volumes).filter_map(Value::as_str)
+}
+
+/// The names of the ConfigMaps that a Pod's spec refers to.
+pub(crate) fn config_map_names(spec: &Value) -> impl Iterator<Item = &str> {
+    let of_environment = environment(spec).flat_map(|source| [&source["configMapKeyRef"], &source["configMapRef"]]);
+    let of_volumes = items(&spec["volumes"]).flat_map(sources).map(|source| &source["configMap"]);
+    of_environment.chain(of_volumes).filter_map(|reference| reference["name"].as_str())
+}
+
+/// A volume, and what is projected into it.
+pub(crate) fn sources(volume: &Value) -> impl Iterator<Item = &Value> {
+    std::iter::once(volume).chain(items(&volume["projected"]["sources"]))
+}
+
+/// Where the containers' environments come from: `valueFrom` of single variables, and whole sources.
+fn environment(spec: &Value) -> impl Iterator<Item = &Value> {
+    containers(spec).flat_map(|(_, container)| {
+        items(&container["env"]).map(|variable| &variable["valueFrom"]).chain(items(&container["envFrom"]))
+    })
+}
