@@ -8,7 +8,7 @@ static EMPTY: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);
 /// Annotation: where a Pod came from (`api`, `file`).
 pub const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
 /// Annotation of a mirror Pod: the hash of the static Pod that it mirrors.
-pub const CONFIG_MIRROR: &str = "kubernetes.io/config.mirror";
+pub const CONFIG_MIRROR: &str = trireme_machinery::meta::MIRROR;
 /// Annotation of a static Pod: the hash of its manifest.
 pub const CONFIG_HASH: &str = "kubernetes.io/config.hash";
 /// Annotation: when the kubelet first saw the Pod.
