@@ -5,6 +5,7 @@
 
 #![allow(dead_code, reason = "each program of cargo fuzz feeds one of them")]
 
+use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};
 
 use futures::executor::block_on;
@@ -179,7 +180,9 @@ pub(crate) fn selectors(data: &[u8]) {
         assert_eq!(labels::Selector::parse(&selector.to_string()), Ok(selector));
     }
     if let Ok(selector) = fields::Selector::parse(&text) {
-        assert_eq!(fields::Selector::parse(&selector.to_string()), Ok(selector));
+        // Terms are sorted as they were written, and `==` is printed as `=`: their order may change, as it does upstream.
+        let terms = |selector: fields::Selector| selector.requirements().iter().cloned().collect::<HashSet<_>>();
+        assert_eq!(fields::Selector::parse(&selector.to_string()).map(terms), Ok(terms(selector)));
     }
     let _ = text.parse::<shard::Selector>();
 }
