@@ -126,6 +126,8 @@ fn traced(cluster: &Cluster) -> anyhow::Result<()> {
         assert!(took["micros"].as_u64() > Some(0), "{took}");
     }
     assert_eq!(trace["now"]["component"], "none");
+    let elsewhere = ask(cluster, "trace deployment/web --state-dir nowhere")?;
+    assert!(trace["gap"].is_null() && elsewhere["gap"].is_string(), "{}", elsewhere["gap"]);
     Ok(())
 }
 

@@ -80,28 +80,29 @@ async fn show(options: &Options) -> anyhow::Result<()> {
     let resource = resources.called(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
     let waits = why::explain_one(&api, &resources, kind, name).await?;
     let jaeger = jaeger::Jaeger::find(options.jaeger.as_deref()).await?;
-    let (id, spans) = spans(options, &api, resource, name, jaeger.as_ref()).await?;
+    let (id, spans, gap) = spans(options, &api, resource, name, jaeger.as_ref()).await?;
     match options.output {
         Output::Json => {
             let components = times::by_service(&spans);
-            let all = json!({"trace": id, "spans": spans, "components": components, "now": waits});
+            let all = json!({"trace": id, "spans": spans, "components": components, "gap": gap, "now": waits});
             terminal::line(serde_json::to_string_pretty(&all)?)
         }
         Output::Text => {
             let drawn = waterfall::draw(&spans, waterfall::width(), options.all);
-            terminal::line(terminal::plain(&format!("trace {id}\n\n{drawn}\n{}", now(&waits))))
+            let gap = gap.map(|gap| format!("\n{gap}")).unwrap_or_default();
+            terminal::line(terminal::plain(&format!("trace {id}{gap}\n\n{drawn}\n{}", now(&waits))))
         }
     }
 }
 
-/// The trace's id, and its spans by their start.
+/// The trace's id, its spans by their start, and why some may be missing.
 async fn spans(
     options: &Options,
     api: &Api,
     resource: &Resource,
     name: &str,
     jaeger: Option<&jaeger::Jaeger>,
-) -> anyhow::Result<(String, Vec<Span>)> {
+) -> anyhow::Result<(String, Vec<Span>, Option<String>)> {
     let id = match (find::intent(api, resource, name).await.map_err(unreadable)?, jaeger) {
         (Some(id), _) => id,
         (None, Some(jaeger)) => jaeger.newest(resource, &api.namespace, name).await?,
@@ -114,14 +115,15 @@ async fn spans(
         Some(jaeger) => jaeger.trace(&id).await?,
         None => Vec::new(),
     };
+    let mut gap = None;
     if spans.is_empty() {
-        spans = own::trace(api, &options.state_dir, &id).await?;
+        (spans, gap) = own::trace(api, &options.state_dir, &id).await?;
     }
     if spans.is_empty() {
         bail!("trace {id} is not kept any more: services remember their last spans only; a Jaeger keeps them all");
     }
     spans.sort_by_key(|span| (span.start, u64::MAX - span.duration));
-    Ok((id, spans))
+    Ok((id, spans, gap))
 }
 
 fn now(waits: &Answer) -> String {

@@ -26,13 +26,16 @@ struct Page {
     namespace: Option<String>,
 }
 
-/// The spans of a trace that services still remember.
-pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<Vec<Span>> {
+/// The spans of a trace that services still remember, and a note if they could not be found.
+pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<(Vec<Span>, Option<String>)> {
     let path = format!("/debug/spans?trace={id}");
     let pages = match State::existing(state) {
         Some(state) => pages(&state)?,
         None => Vec::new(),
     };
+    let gap = pages
+        .is_empty()
+        .then(|| format!("only the API server was asked: no instance lies in {} (--state-dir)", state.display()));
     // A thread each, since a thread that entered a namespace stays there.
     let asked: Vec<_> = pages
         .into_iter()
@@ -47,7 +50,7 @@ pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<V
     };
     // One that is down has nothing to tell.
     spans.extend(asked.into_iter().filter_map(|thread| thread.join().ok()?.ok()).flatten());
-    Ok(spans)
+    Ok((spans, gap))
 }
 
 impl Page {

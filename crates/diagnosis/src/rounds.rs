@@ -6,7 +6,7 @@ use trireme_machinery::duration;
 use crate::answer::Answer;
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::workload;
+use crate::{leaders, workload};
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
@@ -23,7 +23,8 @@ pub(crate) fn answer(facts: &Facts, object: &Object) -> Option<Answer> {
         _ => (AUTOSCALING, "status.conditions"),
     };
     let is_new = object.written().is_none_or(|at| facts.age(at) <= wait + SLACK);
-    if is_new || object.at("/spec/suspend") == true || !object.at(&format!("/{}", path.replace('.', "/"))).is_null() {
+    let may_come = is_new && !leaders::has_no_controller(facts, object.kind());
+    if may_come || object.at("/spec/suspend") == true || !object.at(&format!("/{}", path.replace('.', "/"))).is_null() {
         return None;
     }
     Some(workload::controllers(facts, object, "has not acted on it yet, and was due").field(object, path, "missing"))

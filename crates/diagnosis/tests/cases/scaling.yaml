@@ -76,3 +76,9 @@ cases:
   objects:
   - {kind: Job, metadata: {name: once, namespace: default, uid: j, generation: 1}, spec: {parallelism: 1}}
   - *workers
+- about: the same of a CronJob, before it is due
+  why: CronJob/default/nightly
+  answer: controllers NoController
+  objects:
+  - {kind: CronJob, metadata: {name: nightly, namespace: default, uid: c, creationTimestamp: "2026-01-01T00:59:59Z"}, spec: {schedule: "0 3 * * *"}}
+  - *workers
