@@ -3,7 +3,7 @@
 //! A few characters can stand for megabytes (`\pL{200}`), and compiling takes much longer than matching. So nobody keeps one for
 //! itself: those in use lie in one cache of a fixed size.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use regex_automata::meta::Regex;
@@ -21,24 +21,30 @@ const CAPACITY: usize = 256 << 20;
 /// An expression, or why a text is none: finding that out takes as long.
 type Compiled = Result<Arc<Regex>, Error>;
 
-/// What texts were compiled to, each with its bytes. Which of them make room is left to the order of the map: of patterns that
-/// are used in turn, the one that was used least recently is needed next.
+/// What texts were compiled to. The oldest make room.
 #[derive(Default)]
 struct Cache {
-    known: HashMap<String, (Compiled, usize)>,
+    known: HashMap<Arc<str>, Compiled>,
+    /// The texts in the order in which they came, each with the bytes that it takes.
+    arrivals: VecDeque<(Arc<str>, usize)>,
     bytes: usize,
 }
 
 impl Cache {
     fn insert(&mut self, pattern: &str, compiled: Compiled, size: usize) {
-        self.bytes -= self.known.remove(pattern).map_or(0, |(_, size)| size);
+        let pattern = Arc::<str>::from(pattern);
+        // Two may have compiled it at once.
+        if self.known.insert(pattern.clone(), compiled).is_some() {
+            return;
+        }
+        self.arrivals.push_back((pattern, size));
         self.bytes += size;
         while self.bytes > CAPACITY
-            && let Some((_, (_, size))) = self.known.extract_if(|_, _| true).next()
+            && let Some((oldest, size)) = self.arrivals.pop_front()
         {
+            self.known.remove(&oldest);
             self.bytes -= size;
         }
-        self.known.insert(pattern.to_owned(), (compiled, size));
     }
 }
 
@@ -49,7 +55,7 @@ impl Cache {
 pub fn compile(pattern: &str) -> Result<Arc<Regex>, Error> {
     static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
     let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some((known, _)) = cache().known.get(pattern) {
+    if let Some(known) = cache().known.get(pattern) {
         return known.clone();
     }
     let compiled = build(pattern);
@@ -178,9 +184,9 @@ mod tests {
     /// It is said as Go says it, which has room for more.
     #[test]
     fn what_is_too_large_is_refused() {
-        let pattern = r"\pL{1000}".repeat(100);
+        let pattern = r"\p{L}{1,1000}";
         let large = format!("error parsing regexp: expression too large: `{pattern}`");
-        assert_eq!(compile(&pattern).unwrap_err().to_string(), large);
+        assert_eq!(compile(pattern).unwrap_err().to_string(), large);
     }
 
     #[test]
@@ -191,5 +197,12 @@ mod tests {
             cache.known.len()
         });
         assert_eq!(kept, [1, 1, 2, 3, 3]);
+    }
+
+    #[test]
+    fn what_came_long_ago_keeps_no_new_ones_out() {
+        let mut cache = Cache::default();
+        (0..1000).for_each(|n| cache.insert(&n.to_string(), compile("a"), CAPACITY / 100));
+        assert!((900..1000).all(|n| cache.known.contains_key(&*n.to_string())));
     }
 }

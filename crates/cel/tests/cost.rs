@@ -248,3 +248,13 @@ fn a_search_for_many_matches_is_interrupted() {
     let mut meter = Meter::new(limit::CALL).interrupted_by(&interrupt);
     assert!(matches!(program.evaluate(&[("x", Value::string("a".repeat(1000)))], &mut meter), Err(Error::Interrupted)));
 }
+
+/// Nobody need pay for it, but somebody has to wait. The time is over just after the evaluation began.
+#[test]
+fn no_regular_expression_is_compiled_after_the_deadline() {
+    let program = Env::kubernetes().variable("x", Type::String).compile("x.matches(x)").unwrap().program();
+    let asked = AtomicUsize::new(0);
+    let interrupt = Interrupt::when(move || asked.fetch_add(1, Ordering::Relaxed) > 0);
+    let mut meter = Meter::new(limit::CALL).interrupted_by(&interrupt);
+    assert!(matches!(program.evaluate(&[("x", Value::from("a"))], &mut meter), Err(Error::Interrupted)));
+}
