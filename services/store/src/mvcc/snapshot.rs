@@ -134,13 +134,27 @@ impl<R: Read> SnapshotReader<R> {
                 cause: v.cause.map(Box::new),
             }));
         }
+        self.check_digest()?;
+        Ok((State::from_parts(&self.head, versions), self.head))
+    }
+
+    /// Checks the rest without keeping it in memory, and returns the head.
+    pub(crate) fn verify(mut self) -> Result<SnapshotHead> {
+        for _ in 0..self.head.versions {
+            self.frame::<SnapshotVersion>()?;
+        }
+        self.check_digest()?;
+        Ok(self.head)
+    }
+
+    fn check_digest(&mut self) -> Result<()> {
         let digest = std::mem::take(&mut self.hash).finalize();
         let mut stored = [0; 32];
         self.fill(&mut stored)?;
         if stored != digest[..] {
             return Err(Error::Corrupt("snapshot is damaged: its digest differs".into()));
         }
-        Ok((State::from_parts(&self.head, versions), self.head))
+        Ok(())
     }
 
     fn fill(&mut self, buf: &mut [u8]) -> Result<()> {

@@ -31,7 +31,8 @@ impl Node {
 
     pub(super) async fn lease_time_here(&self, lease: i64, renew: bool) -> Result<Option<lease::Time>> {
         // A leader that was deposed without knowing must not let leases live on.
-        self.read_index_here().await?;
+        let (index, _) = self.read_index_here().await?;
+        self.applied(index, Instant::now() + REQUEST_TIME).await?;
         let (reply, time) = oneshot::channel();
         let ask = lease::Ask::Time { lease, renew, reply };
         self.0.leases.send(ask).await.map_err(|_| Error::Stopped)?;

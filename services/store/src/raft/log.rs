@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use trireme_proto::raft::v1 as pb;
 
-use super::snapshot_store::Damaged;
+use super::snapshot_store::{Damaged, DurableIndex};
 use super::types::{
     Entry, LogId, StorageError, TypeConfig, Vote, entry_size, entry_to_proto, log_id_to_proto, vote_to_proto,
 };
@@ -40,17 +40,23 @@ pub(crate) struct Log {
     contents: Arc<Mutex<Contents>>,
     bytes: Arc<AtomicUsize>,
     writes: mpsc::Sender<Write>,
+    durable: DurableIndex,
 }
 
 impl Log {
     /// Opens the log of a folder and starts its writer. The newest snapshot goes up to `snapshot`; for those that are
     /// damaged the log has to stand in.
-    pub(crate) fn open(dir: &Path, snapshot: Option<LogId>, damaged: &[Damaged]) -> Result<Self> {
+    pub(crate) fn open(
+        dir: &Path,
+        snapshot: Option<LogId>,
+        damaged: &[Damaged],
+        durable: DurableIndex,
+    ) -> Result<Self> {
         let (wal, contents) = Wal::open(dir, snapshot, damaged)?;
         let bytes = contents.entries.iter().map(entry_size).sum();
         let (writes, queue) = mpsc::channel();
         std::thread::Builder::new().name("store-wal".into()).spawn(move || write_all(wal, &queue))?;
-        Ok(Self { contents: Arc::new(Mutex::new(contents)), bytes: Arc::new(AtomicUsize::new(bytes)), writes })
+        Ok(Self { contents: Arc::new(Mutex::new(contents)), bytes: Arc::new(AtomicUsize::new(bytes)), writes, durable })
     }
 
     /// Bytes of the entries that are kept.
@@ -63,9 +69,14 @@ impl Log {
         self.contents.lock().committed.map_or(0, |id| id.index)
     }
 
+    /// The ID of the last entry.
+    pub(super) fn last_id(&self) -> Option<LogId> {
+        self.contents.lock().last()
+    }
+
     /// The index of the last entry.
     pub(crate) fn last_index(&self) -> u64 {
-        self.contents.lock().last().map_or(0, |id| id.index)
+        self.last_id().map_or(0, |id| id.index)
     }
 
     /// Bytes and number of the entries after this one.
@@ -253,6 +264,10 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        // openraft purges without waiting for the snapshot that it has just handed to the state machine.
+        if self.durable.wait_for(|index| *index >= Some(log_id.index)).await.is_err() {
+            return Err(failed(Error::Ended("snapshot install failed; the log was not purged".into())));
+        }
         {
             let mut contents = self.contents.lock();
             contents.purge(log_id);

@@ -15,7 +15,7 @@ use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::REVISION;
 
 use super::execute;
-use super::snapshot_store::{Damaged, SnapshotStore};
+use super::snapshot_store::{Damaged, DurableIndex, SnapshotStore};
 use super::types::{
     Batch, Entry, LogId, Member, Outcomes, Proposal, SnapshotMeta, StorageError, TypeConfig, meta_to_proto,
 };
@@ -87,6 +87,11 @@ impl Machine {
     /// The last entry that the state holds.
     pub(crate) fn applied(&self) -> Option<LogId> {
         self.applied
+    }
+
+    /// Tracks how much of the log is covered by a snapshot on disk.
+    pub(super) fn durable_index(&self) -> DurableIndex {
+        self.store.durable_index()
     }
 
     /// Snapshots of more than that which cannot be read, the newest first.
@@ -183,7 +188,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     ) -> Result<(), StorageError> {
         let mut received = snapshot.into_std().await;
         let store = self.store.clone();
-        let name = store.name(meta.last_log_id);
+        let last = meta.last_log_id;
         let install = blocking(move || {
             let scratch = store.scratch();
             let mut file = create_own(&scratch)?;
@@ -191,10 +196,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
             std::io::copy(&mut received, &mut file)?;
             file.sync_all()?;
             let (state, _) = store.load(&scratch).map_err(|e| e.of(&scratch))?;
-            store.keep(&scratch, &name)?;
+            store.keep(&scratch, last)?;
             Ok(state)
         });
-        self.state = install.await.map_err(|e| snapshot_error(&e))?;
+        let installed = install.await.inspect_err(|error| tracing::error!(%error, "failed to install snapshot"));
+        self.state = installed.map_err(|e| snapshot_error(&e))?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.publish();
@@ -232,7 +238,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let began = std::time::Instant::now();
             let bytes = write_snapshot(&state, meta_to_proto(&meta), store.cluster_id(), BufWriter::new(&file))?;
             file.sync_all()?;
-            let path = store.keep(&scratch, &meta.snapshot_id)?;
+            let path = store.keep(&scratch, meta.last_log_id)?;
             metrics::histogram!("etcd_debugging_snap_save_total_duration_seconds")
                 .record(began.elapsed().as_secs_f64());
             tracing::info!(bytes, revision = state.revision, "wrote a snapshot");

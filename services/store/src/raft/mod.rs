@@ -11,12 +11,15 @@ mod network;
 mod peer;
 mod proposer;
 mod reads;
+mod snapshot_receiver;
 mod snapshot_store;
 mod snapshots;
 mod types;
 mod wal;
 mod writes;
 
+#[cfg(test)]
+mod fault_tests;
 #[cfg(test)]
 mod tests;
 
@@ -27,7 +30,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::{Config, ServerState, SnapshotPolicy};
-use tokio::sync::{MutexGuard, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
 use trireme_proto::raft::v1 as pb;
@@ -116,7 +119,7 @@ impl Node {
             let (wal, snap, cluster_id) = (dir.join("wal"), dir.join("snap"), settings.cluster_id);
             let open = move || {
                 let (machine, outlet) = Machine::open(&snap, cluster_id)?;
-                let log = Log::open(&wal, machine.applied(), machine.damaged())?;
+                let log = Log::open(&wal, machine.applied(), machine.damaged(), machine.durable_index())?;
                 for damaged in machine.damaged() {
                     let (file, error) = (damaged.path.display(), &damaged.error);
                     tracing::warn!(%file, %error, "a snapshot is damaged: its data is taken from the log");
@@ -126,6 +129,7 @@ impl Node {
             };
             tokio::task::spawn_blocking(open).await??
         };
+        let last_at_start = log.last_id();
         let peers = Peers::new(settings.cluster_id, settings.tls.clone(), log.last_index());
         let damaged = !machine.damaged().is_empty();
         let raft = Raft::new(settings.id, config(&settings)?, peers.clone(), log.clone(), machine).await;
@@ -146,7 +150,11 @@ impl Node {
             OnPanic::Shutdown,
             proposer::run(node.raft().clone(), members, proposed),
         );
-        tasks.spawn_until_shutdown("read-index", OnPanic::Shutdown, reads::run(node.raft().clone(), read));
+        tasks.spawn_until_shutdown(
+            "read-index",
+            OnPanic::Shutdown,
+            reads::run(node.raft().clone(), last_at_start, read),
+        );
         tasks.spawn_until_shutdown("lessor", OnPanic::Shutdown, lease::run(node.clone(), asked));
         tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().keep_log_short());
         tasks.spawn_until_shutdown("leadership", OnPanic::Log, node.clone().tell_leaders());
@@ -238,10 +246,6 @@ impl Node {
 
     pub(super) fn raft(&self) -> &Raft {
         &self.0.raft
-    }
-
-    pub(super) async fn receiving(&self) -> MutexGuard<'_, ()> {
-        self.0.receiving.lock().await
     }
 
     /// The leader; waits for one.

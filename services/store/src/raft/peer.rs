@@ -1,8 +1,6 @@
 //! What the other members ask of this one.
-use openraft::Snapshot;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use prost::Message;
-use tokio::io::AsyncWriteExt;
 use tonic::{Request, Response, Status, Streaming};
 use trireme_proto::raft::v1 as pb;
 use trireme_proto::raft::v1::append_entries_response::Outcome;
@@ -11,8 +9,7 @@ use trireme_proto::raft::v1::peer_server::{Peer, PeerServer};
 use super::Node;
 use super::network::MESSAGE_BYTES;
 use super::types::{
-    entry_from_proto, log_id_from_proto, log_id_to_proto, meta_from_proto, proposal_from_proto, vote_from_proto,
-    vote_to_proto,
+    entry_from_proto, log_id_from_proto, log_id_to_proto, proposal_from_proto, vote_from_proto, vote_to_proto,
 };
 use crate::error::{Error, Result};
 
@@ -87,18 +84,8 @@ impl Peer for PeerService {
         let mut chunks = request.into_inner();
         let first = chunks.message().await?.ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
         self.check(first.cluster_id)?;
-        let vote = vote_from_proto(first.vote.unwrap_or_default());
-        let meta = meta_from_proto(first.meta.unwrap_or_default());
-        let _one_at_a_time = self.node.receiving().await;
-        let mut file = self.node.raft().begin_receiving_snapshot().await.map_err(stopped)?;
-        file.write_all(&first.data).await?;
-        while let Some(chunk) = chunks.message().await? {
-            file.write_all(&chunk.data).await?;
-        }
-        file.flush().await?;
-        let snapshot = Snapshot { meta, snapshot: file };
-        let answer = self.node.raft().install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-        Ok(Response::new(pb::SnapshotResponse { vote: Some(vote_to_proto(&answer.vote)) }))
+        let vote = self.node.receive_snapshot(first, chunks).await?;
+        Ok(Response::new(pb::SnapshotResponse { vote: Some(vote_to_proto(&vote)) }))
     }
 
     async fn propose(&self, request: Request<pb::ProposeRequest>) -> Result<Response<pb::ProposeResponse>, Status> {

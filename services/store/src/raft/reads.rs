@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use trireme_proto::raft::v1 as pb;
 
-use super::types::Raft;
+use super::types::{LogId, Raft};
 use super::{Node, REQUEST_TIME};
 use crate::error::{Error, Result};
 
@@ -20,21 +20,25 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(super) type Waiting = oneshot::Sender<Result<(u64, u64)>>;
 
 /// Runs until the queue is closed. Only a leader's rounds succeed.
-pub(super) async fn run(raft: Raft, mut queue: mpsc::Receiver<Waiting>) {
+///
+/// No read index is lower than `last_at_start`, the end of the log when it was opened. A restarted leader resumes its term
+/// with the commit index on disk, which lags behind acknowledged writes. Log IDs order by term first, so the bound has no
+/// effect in later terms.
+pub(super) async fn run(raft: Raft, last_at_start: Option<LogId>, mut queue: mpsc::Receiver<Waiting>) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, QUEUE).await > 0 {
-        let result = round(&raft).await;
+        let result = round(&raft, last_at_start).await;
         for reader in waiting.drain(..) {
             let _ = reader.send(result.clone());
         }
     }
 }
 
-async fn round(raft: &Raft) -> Result<(u64, u64)> {
+async fn round(raft: &Raft, floor: Option<LogId>) -> Result<(u64, u64)> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         match raft.get_read_log_id().await {
-            Ok((index, _)) => return Ok(index.map_or((0, 0), |id| (id.index, id.leader_id.term))),
+            Ok((index, _)) => return Ok(index.max(floor).map_or((0, 0), |id| (id.index, id.leader_id.term))),
             Err(RaftError::Fatal(_)) => return Err(Error::Stopped),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => return Err(Error::NotLeader),
             Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {

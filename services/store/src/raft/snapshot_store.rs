@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use openraft::Snapshot;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use trireme_proto::raft::v1 as pb;
 
 use super::types::{LogId, SnapshotMeta, TypeConfig, meta_from_proto};
@@ -37,6 +38,9 @@ impl Damaged {
     }
 }
 
+/// The last log index that a snapshot on disk covers. The channel closes when the state machine exits.
+pub(super) type DurableIndex = watch::Receiver<Option<u64>>;
+
 /// The folder. Clones share it.
 #[derive(Clone)]
 pub(crate) struct SnapshotStore {
@@ -44,6 +48,7 @@ pub(crate) struct SnapshotStore {
     cluster_id: u64,
     scratch: Arc<AtomicU64>,
     damaged: Arc<Mutex<Vec<PathBuf>>>,
+    durable: watch::Sender<Option<u64>>,
 }
 
 impl SnapshotStore {
@@ -55,7 +60,21 @@ impl SnapshotStore {
                 std::fs::remove_file(path)?;
             }
         }
-        Ok(Self { dir: dir.into(), cluster_id, scratch: Arc::default(), damaged: Arc::default() })
+        Ok(Self {
+            dir: dir.into(),
+            cluster_id,
+            scratch: Arc::default(),
+            damaged: Arc::default(),
+            durable: watch::Sender::new(None),
+        })
+    }
+
+    pub(super) fn durable_index(&self) -> DurableIndex {
+        self.durable.subscribe()
+    }
+
+    fn mark_durable(&self, last: Option<LogId>) {
+        self.durable.send_modify(|index| *index = (*index).max(last.map(|id| id.index)));
     }
 
     pub(super) fn cluster_id(&self) -> u64 {
@@ -98,7 +117,13 @@ impl SnapshotStore {
         let mut damaged = Vec::new();
         for path in self.kept()? {
             match self.load(&path) {
-                Ok((state, head)) => return Ok((state, head.meta.map(meta_from_proto).unwrap_or_default(), damaged)),
+                Ok((state, head)) => {
+                    let meta = head.meta.map(meta_from_proto).unwrap_or_default();
+                    // The previous process may have died between the rename and its sync.
+                    File::open(&self.dir)?.sync_all()?;
+                    self.mark_durable(meta.last_log_id);
+                    return Ok((state, meta, damaged));
+                }
                 Err(error @ (Error::Corrupt(_) | Error::Decode { .. })) => {
                     let last = last_of(&path).ok_or_else(|| error.clone().of(&path))?;
                     self.damaged.lock().push(path.clone());
@@ -111,8 +136,8 @@ impl SnapshotStore {
     }
 
     /// Makes a durable scratch file the newest snapshot and removes older ones.
-    pub(super) fn keep(&self, scratch: &Path, name: &str) -> Result<PathBuf> {
-        let path = self.dir.join(format!("{name}.snap"));
+    pub(super) fn keep(&self, scratch: &Path, last: Option<LogId>) -> Result<PathBuf> {
+        let path = self.dir.join(format!("{}.snap", self.name(last)));
         for damaged in self.damaged.lock().iter() {
             // A second name, as the new one may have the first.
             let aside = damaged.with_extension("snap.broken");
@@ -122,6 +147,7 @@ impl SnapshotStore {
         }
         std::fs::rename(scratch, &path)?;
         File::open(&self.dir)?.sync_all()?;
+        self.mark_durable(last);
         self.damaged.lock().clear();
         for old in self.kept()? {
             if old < path {

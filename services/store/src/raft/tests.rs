@@ -15,7 +15,9 @@ struct Builder;
 impl StoreBuilder<TypeConfig, Log, Machine, tempfile::TempDir> for Builder {
     async fn build(&self) -> Result<(tempfile::TempDir, Log, Machine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
-        let log = Log::open(&dir.path().join("wal"), None, &[]).unwrap();
+        // The suite purges without taking snapshots.
+        let (_, durable) = tokio::sync::watch::channel(Some(u64::MAX));
+        let log = Log::open(&dir.path().join("wal"), None, &[], durable).unwrap();
         let (machine, _) = Machine::open(&dir.path().join("snap"), 1).unwrap();
         Ok((dir, log, machine))
     }

@@ -239,3 +239,14 @@ async fn a_lead_that_nobody_can_take_is_kept_and_holds_nothing_up() {
     assert_eq!(asked.await.unwrap().message(), "etcdserver: request timed out, leader transfer took too long");
     assert_eq!(cluster.leader().await, leader);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_of_three_members_bootstrap_and_restart() {
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.restart(&[1, 2]).await;
+    cluster.client(1).put("a", "1").await.unwrap();
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.restart(&[0, 1]).await;
+    assert_eq!(cluster.client(0).get("a").await.unwrap().unwrap().value, "1");
+}

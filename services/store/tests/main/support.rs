@@ -54,6 +54,13 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts members and waits until they serve.
     pub(crate) async fn start(count: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::new(count, flags);
+        cluster.restart(&(0..count).collect::<Vec<_>>()).await;
+        cluster
+    }
+
+    /// Configures members without starting them.
+    pub(crate) fn new(count: usize, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         write_pki(dir.path());
         let member = |i| Member {
@@ -64,9 +71,7 @@ impl Cluster {
             child: None,
         };
         let flags = flags.iter().map(|f| (*f).to_owned()).collect();
-        let mut cluster = Self { dir, members: (0..count).map(member).collect(), flags };
-        cluster.restart(&(0..count).collect::<Vec<_>>()).await;
-        cluster
+        Self { dir, members: (0..count).map(member).collect(), flags }
     }
 
     pub(crate) fn data_dir(&self, i: usize) -> PathBuf {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use openraft::LogIdOptionExt as _;
 use trireme_proto::raft::v1 as pb;
 
 use super::super::snapshot_store::Damaged;
@@ -68,6 +69,17 @@ impl Contents {
             self.committed = Some(log_id_from_proto(id));
         }
         Ok(())
+    }
+
+    /// Whether the log's final frame only purges up to a leader's snapshot that never reached the disk, and everything
+    /// before it is intact. Earlier versions left this behind when killed during an install. Dropping the frame is safe:
+    /// the member keeps its vote and every entry that it acknowledged.
+    pub(super) fn is_orphaned_purge(&self, frame: &pb::LogFrame, snapshot: Option<LogId>, in_first_file: bool) -> bool {
+        let purge = frame.purged.map(log_id_from_proto);
+        let only_purges = frame.entries.is_empty() && frame.vote.is_none() && frame.truncate.is_none();
+        // The purge has deleted all earlier files.
+        let intact = self.entries.front().map_or(in_first_file, |first| first.log_id.index == self.purged.next_index());
+        only_purges && purge > self.last().max(snapshot) && intact && self.purged <= snapshot && !self.with_purged
     }
 
     /// Goes on from an older snapshot, or from nothing, since those after it are damaged. What they held has to be in the

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use trireme_proto::raft::v1 as pb;
 
 use super::super::frame::{FILE_HEAD, decode_frame, encode_frame, file_head, is_cut_off};
+use super::super::types::LogId;
 use super::contents::Contents;
 use crate::data_dir::create_own;
 use crate::error::{Error, Result};
@@ -61,8 +62,14 @@ fn has_sound(bytes: &[u8], from: usize) -> bool {
     (from..bytes.len()).any(|at| decode_frame(&bytes[at..]).is_some())
 }
 
-/// Reads a file into `contents`. Of the last one a frame that was cut off is removed.
-pub(super) fn read_file(path: &Path, number: u64, is_last: bool, contents: &mut Contents) -> Result<()> {
+/// Reads a file into `contents`. A torn write or an orphaned purge at the end of the last file is removed.
+pub(super) fn read_file(
+    path: &Path,
+    number: u64,
+    is_last: bool,
+    snapshot: Option<LogId>,
+    contents: &mut Contents,
+) -> Result<()> {
     let bytes = std::fs::read(path)?;
     if bytes.get(..FILE_HEAD) != Some(&file_head(number)[..]) {
         return Err(Error::data(path, "not a log file of this format"));
@@ -74,13 +81,20 @@ pub(super) fn read_file(path: &Path, number: u64, is_last: bool, contents: &mut 
                 return Err(Error::data(path, format!("log is damaged at byte {at}")));
             }
             tracing::warn!(file = %path.display(), at, dropped = bytes.len() - at, "dropped a write that was cut off");
-            let file = OpenOptions::new().write(true).open(path)?;
-            file.set_len(at as u64)?;
-            file.sync_all()?;
-            break;
+            return truncate(path, at);
         };
+        if is_last && at + length == bytes.len() && contents.is_orphaned_purge(&frame, snapshot, number == 1) {
+            tracing::warn!(file = %path.display(), "rolled back an interrupted snapshot install");
+            return truncate(path, at);
+        }
         contents.apply(frame).map_err(|e| Error::data(path, format!("at byte {at}: {e}")))?;
         at += length;
     }
     Ok(())
+}
+
+fn truncate(path: &Path, length: usize) -> Result<()> {
+    let file = OpenOptions::new().write(true).open(path)?;
+    file.set_len(length as u64)?;
+    Ok(file.sync_all()?)
 }

@@ -71,7 +71,7 @@ impl Wal {
         let mut old = VecDeque::new();
         for (i, number) in numbers.iter().enumerate() {
             let path = path_of(dir, *number);
-            read_file(&path, *number, i + 1 == numbers.len(), &mut contents)?;
+            read_file(&path, *number, i + 1 == numbers.len(), snapshot, &mut contents)?;
             old.push_back(OldFile { path, last_index: contents.last().map_or(0, |id| id.index) });
         }
         let purged_on_disk = contents.purged;
@@ -86,8 +86,9 @@ impl Wal {
             && snapshot.is_none_or(|id| id.index < purged.index)
         {
             let reason = format!(
-                "the log begins after entry {}, but there is no snapshot up to it: a file of snap/ was removed; put it \
-                 back or restore the data directory from a copy",
+                "the log begins after entry {}, but there is no snapshot up to it: a file in snap/ was removed, or \
+                 an earlier version was interrupted while installing one. Restore the file; or, if all other members \
+                 are healthy, move this member's data directory aside, start it and run `etcdctl move-leader`",
                 purged.index
             );
             return Err(Error::data(dir, reason));

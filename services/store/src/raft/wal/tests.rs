@@ -259,3 +259,41 @@ fn a_log_whose_beginning_is_gone_is_refused() {
     let error = Wal::open(dir.path(), None, &[]).err().unwrap().to_string();
     assert!(error.contains("the log begins with entry 3, but there is no snapshot"), "{error}");
 }
+
+/// Earlier versions wrote the purge before the received snapshot was on disk.
+#[test]
+fn the_purge_of_an_interrupted_install_is_undone() {
+    let dir = tempfile::tempdir().unwrap();
+    let snapshot = Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), 3));
+    let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
+    wal.write(&mut frame(0..=4)).unwrap();
+    for index in [2, 71] {
+        wal.write(&mut pb::LogFrame { purged: entry(index).log_id, ..Default::default() }).unwrap();
+    }
+    let (mut wal, contents) = Wal::open(dir.path(), snapshot, &[]).unwrap();
+    assert_eq!(indexes(&contents), [3, 4]);
+    wal.write(&mut frame([5])).unwrap();
+    assert_eq!(indexes(&Wal::open(dir.path(), snapshot, &[]).unwrap().1), [3, 4, 5]);
+}
+
+#[test]
+fn a_purge_is_not_undone_if_acknowledged_entries_would_be_lost() {
+    let purge = || pb::LogFrame { purged: entry(71).log_id, ..Default::default() };
+    // After a rotation, the purge deletes the file with the first entries.
+    for (rotate, frames) in
+        [(true, vec![purge()]), (true, vec![frame([3]), purge()]), (false, vec![purge(), frame([72])])]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
+        wal.write(&mut frame(0..=2)).unwrap();
+        if rotate {
+            wal.next_file().unwrap();
+        }
+        for mut frame in frames {
+            wal.write(&mut frame).unwrap();
+        }
+        let error = Wal::open(dir.path(), None, &[]).err().unwrap().to_string();
+        assert!(error.contains("move this member's data directory aside"), "{error}");
+        assert_eq!(wal.file.metadata().unwrap().len(), wal.size);
+    }
+}

@@ -1,0 +1,68 @@
+//! Receives a snapshot from the leader and verifies it before Raft acts on it.
+use std::io::{BufReader, Seek as _};
+
+use openraft::Snapshot;
+use tokio::fs::File;
+use tokio::io::AsyncWriteExt as _;
+use tonic::Streaming;
+use trireme_proto::raft::v1 as pb;
+
+use super::Node;
+use super::types::{LogId, Raft, Vote, meta_from_proto, vote_from_proto};
+use crate::error::{Error, Result};
+use crate::mvcc::SnapshotReader;
+
+impl Node {
+    /// Installs a streamed snapshot and returns this member's vote. An incomplete transfer changes nothing.
+    pub(super) async fn receive_snapshot(
+        &self,
+        first: pb::SnapshotChunk,
+        mut rest: Streaming<pb::SnapshotChunk>,
+    ) -> Result<Vote> {
+        let vote = vote_from_proto(first.vote.unwrap_or_default());
+        let meta = meta_from_proto(first.meta.unwrap_or_default());
+        let _one_at_a_time = self.0.receiving.lock().await;
+        let _paused = ElectionPause::new(self.raft());
+        let mut file = self.raft().begin_receiving_snapshot().await.map_err(|_| Error::Stopped)?;
+        file.write_all(&first.data).await?;
+        while let Some(chunk) = rest.message().await? {
+            file.write_all(&chunk.data).await?;
+        }
+        file.flush().await?;
+        // A cancelled stream ends like a complete one; only the file's digest tells them apart.
+        let verified = verify(*file, meta.last_log_id).await;
+        let file = verified.inspect_err(|error| tracing::warn!(%error, "discarded a received snapshot"))?;
+        let snapshot = Snapshot { meta, snapshot: Box::new(file) };
+        Ok(self.raft().install_full_snapshot(vote, snapshot).await.map_err(|_| Error::Stopped)?.vote)
+    }
+}
+
+async fn verify(file: File, last: Option<LogId>) -> Result<File> {
+    let mut file = file.into_std().await;
+    let check = move || {
+        file.rewind()?;
+        let head = SnapshotReader::open(BufReader::with_capacity(1 << 20, &file))?.verify()?;
+        if meta_from_proto(head.meta.unwrap_or_default()).last_log_id != last {
+            return Err(Error::Corrupt("snapshot does not end at the announced entry".into()));
+        }
+        Ok(File::from_std(file))
+    };
+    tokio::task::spawn_blocking(check).await?
+}
+
+/// Stops this member from campaigning until dropped; it still votes. The leader sends it no heartbeats during a transfer,
+/// and a new term would invalidate every transfer that outlasts the election timeout.
+struct ElectionPause<'a>(&'a Raft);
+
+impl<'a> ElectionPause<'a> {
+    fn new(raft: &'a Raft) -> Self {
+        raft.runtime_config().elect(false);
+        Self(raft)
+    }
+}
+
+impl Drop for ElectionPause<'_> {
+    fn drop(&mut self) {
+        self.0.runtime_config().elect(true);
+    }
+}
