@@ -1,0 +1,1 @@
+"""HTTP requests to an API server and the recorded responses."""

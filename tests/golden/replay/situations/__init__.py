@@ -1,0 +1,1 @@
+"""Scenarios for the controllers and the scheduler, and the recorded outcomes."""

@@ -1,0 +1,211 @@
+"""Runs the steps of one situation and compares the final state."""
+
+import json
+import random
+import string
+import time
+from collections.abc import Callable
+from http import HTTPStatus
+
+from replay.api import Client, Response
+from replay.situations.kubelets import Kubelets
+from replay.situations.observer import Observer, Reference
+from replay.situations.resources import CLUSTER_SCOPED, url
+from replay.values import Difference, Json, Object, compare, lookup, substitute
+
+WAIT_TIMEOUT = 40
+SETTLE_TIMEOUT = 20
+# The final state is read once it has been unchanged for this long.
+FINAL_QUIET_PERIOD = 1
+# How much longer the final state may take to become the expected one.
+CONVERGENCE_TIMEOUT = 8
+# The scheduler's cache cannot be observed; allow this long for new nodes to reach it.
+SCHEDULER_CACHE_DELAY = 0.2
+
+
+class StepError(Exception):
+    """A request was rejected or a wait timed out."""
+
+
+def run(client: Client, kubelets: Kubelets, case: Object, *, record: bool) -> list[Difference]:
+    situation = Situation(client, kubelets, case)
+    try:
+        situation.play()
+        actual = situation.settle(FINAL_QUIET_PERIOD)
+        if record:
+            case["expected"] = actual
+        elif actual != case["expected"]:
+            _poll(lambda: situation.observe() == case["expected"], CONVERGENCE_TIMEOUT)
+            actual = situation.observe()
+        return _compare(case["expected"], actual)
+    except StepError as error:
+        return [Difference("error", None, str(error)), *_compare(case.get("expected", {}), situation.observe())]
+    finally:
+        situation.clean_up()
+
+
+class Situation:
+    def __init__(self, client: Client, kubelets: Kubelets, case: Object) -> None:
+        self._client = client
+        self._kubelets = kubelets
+        # Vowels keep the name from looking like a generated suffix.
+        syllables = (random.choice("aeiou") + random.choice(string.ascii_lowercase) for _ in range(4))
+        self._namespace = "s" + "".join(syllables)
+        self._case = substitute(case, {"ns": self._namespace})
+        self._observer = Observer(client, self._namespace)
+        self._variables: dict[str, str] = {}
+        self._responses: Object = {}
+        self._nodes: set[str] = set()
+        self._namespaces: list[str] = []
+        # The paths of objects that deleting the namespaces would leave behind.
+        self._leftovers: list[str] = []
+
+    def play(self) -> None:
+        self._create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self._namespace}}, {})
+        self._add_nodes(self._case.get("nodes", []))
+        self._wait({"wait": "ServiceAccount/default"})
+        time.sleep(SCHEDULER_CACHE_DELAY)
+        for index, step in enumerate(self._case["steps"]):
+            self._step(index, substitute(step, self._variables))
+
+    def observe(self) -> Object:
+        return self._observer.observe(self._case["observe"], self._responses)
+
+    def settle(self, quiet_period: float) -> Object:
+        """Wait until the observed state stops changing, and return it."""
+        state, changed_at = self.observe(), time.monotonic()
+        deadline = changed_at + SETTLE_TIMEOUT
+        while time.monotonic() < min(changed_at + quiet_period, deadline):
+            time.sleep(min(0.25, quiet_period / 3))
+            if (current := self.observe()) != state:
+                state, changed_at = current, time.monotonic()
+        return state
+
+    def clean_up(self) -> None:
+        for namespace in self._namespaces:
+            self._client.call("DELETE", url("Namespace", name=namespace))
+            self._client.call("DELETE", url("Pod", namespace), {"gracePeriodSeconds": 0})
+        for path in self._leftovers:
+            self._client.call("DELETE", path)
+            self._client.patch(path, {"metadata": {"finalizers": None}})
+        for name in self._nodes | {node["metadata"]["name"] for node in self._observer.find("Node")}:
+            self._kubelets.remove(name)
+
+    def _step(self, index: int, step: Object) -> None:
+        match step:
+            case {"node": options}:
+                self._add_nodes([options])
+            case {"unnode": name}:
+                self._nodes.discard(self._node_name(name))
+                self._observer.set_node_count(len(self._nodes))
+                self._kubelets.remove(self._node_name(name))
+            case {"silence": name}:
+                self._kubelets.stop(self._node_name(name))
+            case {"return": name}:
+                self._kubelets.resume(self._node_name(name))
+            case {"become": reference, "outcome": outcome}:
+                for pod in self._observer.find(reference):
+                    self._kubelets.set_outcome(pod["metadata"]["uid"], outcome)
+            case {"settle": seconds}:
+                self.settle(seconds)
+            case {"wait": _}:
+                self._wait(step)
+            case _:
+                for response in self._write(step):
+                    self._check(index, step, response)
+
+    def _write(self, step: Object) -> list[Response]:
+        client, path = self._client, self._observer.path
+        match step:
+            case {"create": list(manifests)}:
+                return [self._create(manifest, step) for manifest in manifests]
+            case {"create": manifest}:
+                return [self._create(manifest, step)]
+            case {"patch": reference, "with": patch}:
+                return [client.patch(path(reference, step.get("sub", "")), patch, step.get("type", "merge"))]
+            case {"scale": reference, "replicas": replicas}:
+                return [client.patch(path(reference, "scale"), {"spec": {"replicas": replicas}})]
+            case {"delete": reference} if Reference(reference).selector:
+                names = [item["metadata"]["name"] for item in self._observer.find(reference)]
+                return [client.call("DELETE", f"{path(reference)}/{name}", step.get("options")) for name in names]
+            case {"delete": reference}:
+                return [client.call("DELETE", path(reference), step.get("options"))]
+            case {"evict": reference}:
+                body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": Reference(reference).name}}
+                return [client.call("POST", path(reference, "eviction"), body)]
+        raise StepError(f"unknown step: {json.dumps(step)}")
+
+    def _check(self, index: int, step: Object, response: Response) -> None:
+        rejected = response.status >= HTTPStatus.BAD_REQUEST
+        status = (response.json() or {}) if rejected else {}
+        if step.get("answer"):
+            details = {key: status[key] for key in ("reason", "message", "details") if key in status}
+            self._responses[str(index)] = {"code": response.status, **details}
+        elif rejected:
+            raise StepError(f"step {index}: {response.status}: {status.get('message')}")
+
+    def _create(self, manifest: Object, step: Object) -> Response:
+        _pin_to_nodes(manifest, self._namespace)
+        kind, namespace = manifest["kind"], manifest["metadata"].get("namespace", self._namespace)
+        headers = {"Impersonate-User": step["as"], "Impersonate-Group": "system:nodes"} if step.get("as") else {}
+        response = self._client.call("POST", url(kind, namespace), manifest, headers)
+        if response.status == HTTPStatus.CREATED:
+            created = response.json()
+            self._variables |= {name: lookup(created, path) for name, path in step.get("keep", {}).items()}
+            if kind == "Namespace":
+                self._namespaces.append(created["metadata"]["name"])
+            if "finalizers" in manifest["metadata"] or kind in CLUSTER_SCOPED - {"Namespace"}:
+                self._leftovers.append(url(kind, namespace, created["metadata"]["name"]))
+        return response
+
+    def _wait(self, step: Object) -> None:
+        if not _poll(lambda: self._observer.is_satisfied(step), step.get("within", WAIT_TIMEOUT)):
+            raise StepError(f"timed out: {json.dumps(step).replace(self._namespace, '${ns}')}")
+
+    def _node_name(self, name: str) -> str:
+        return f"{self._namespace}-{name}"
+
+    def _add_nodes(self, nodes: list[Object]) -> None:
+        self._nodes.update(self._node_name(options["name"]) for options in nodes)
+        self._observer.set_node_count(len(self._nodes))
+        for options in nodes:
+            self._kubelets.register(self._node_name(options["name"]), self._namespace, options)
+        if not _poll(lambda: self._nodes <= self._ready_nodes(), WAIT_TIMEOUT):
+            raise StepError("timed out waiting for the nodes to lose the not-ready taint")
+
+    def _ready_nodes(self) -> set[str]:
+        return {
+            node["metadata"]["name"]
+            for node in self._observer.find("Node")
+            if not any(taint["key"].endswith("/not-ready") for taint in node["spec"].get("taints", []))
+        }
+
+
+def _pin_to_nodes(value: Json, namespace: str) -> None:
+    """Restrict every Pod spec within `value` to the situation's nodes."""
+    if isinstance(value, dict):
+        if isinstance(value.get("containers"), list):
+            value.setdefault("nodeSelector", {})["situation"] = namespace
+            toleration = {"key": "situation", "operator": "Equal", "value": namespace, "effect": "NoSchedule"}
+            value.setdefault("tolerations", []).append(toleration)
+        _pin_to_nodes(list(value.values()), namespace)
+    elif isinstance(value, list):
+        for item in value:
+            _pin_to_nodes(item, namespace)
+
+
+def _poll(condition: Callable[[], bool], timeout: float) -> bool:
+    deadline, interval = time.monotonic() + timeout, 0.1
+    while not condition():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(interval)
+        interval = min(interval * 1.3, 0.5)
+    return True
+
+
+def _compare(expected: Object, actual: Object) -> list[Difference]:
+    def with_event_set(state: Object) -> Object:
+        return state | {"events": dict.fromkeys(state.get("events", []), "(present)")}
+
+    return list(compare(with_event_set(expected), with_event_set(actual)))

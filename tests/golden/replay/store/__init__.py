@@ -1,0 +1,1 @@
+"""gRPC requests to etcd and the recorded responses."""
