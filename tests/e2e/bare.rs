@@ -1,5 +1,5 @@
 //! The README's two commands on a bare machine: a fresh Debian root in its own mount, PID, host name and network
-//! namespaces, with git's clone and Rust added and nothing else.
+//! namespaces, with the clone, Rust and kubectl added and nothing else.
 //!
 //! It downloads, compiles everything for release, and takes about half an hour on two cores, so the gate leaves it
 //! out: `cargo xtask e2e --run-ignored only bare`. `$TRIREME_BARE_TARGET` names a folder of this machine that becomes the
@@ -13,14 +13,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
-use trireme_testkit::poll;
+use trireme_testkit::{installed, poll};
 
 use crate::support::is_ready;
 
 /// What Debian's own packages `rustc` and `cargo` bring along: a linker, and the certificates of the crate registry.
-const WITH_RUST: &str = "gcc,libc6-dev,ca-certificates";
-/// What any machine on this network has: its name servers, the certificates it trusts, where its packages come from.
-const OF_THE_HOST: [&str; 3] = ["/etc/resolv.conf", "/etc/ssl/certs/ca-certificates.crt", "/etc/pip.conf"];
+/// The test itself runs `ps`.
+const WITH_RUST: &str = "gcc,libc6-dev,ca-certificates,procps";
+/// What any machine on this network has: its name servers and the certificates it trusts.
+const OF_THE_HOST: [&str; 2] = ["/etc/resolv.conf", "/etc/ssl/certs/ca-certificates.crt"];
 /// The machine's addresses: ours, its own, the network.
 const NETWORK: [&str; 3] = ["10.254.77.1", "10.254.77.2", "10.254.77.0/24"];
 const NAMESPACE: &str = "trireme-bare";
@@ -42,7 +43,7 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     println!("{said}");
     // What it tells its user to type.
     let export = |name: &str| said.lines().map(str::trim).find(|l| l.starts_with(&format!("export {name}=")));
-    let exports = [export("PATH"), export("KUBECONFIG"), export("CONTAINERD_ADDRESS")];
+    let exports = [export("KUBECONFIG"), export("CONTAINERD_ADDRESS")];
     let exports: Vec<&str> = exports.into_iter().map(|e| e.context("no such line")).collect::<Result<_, _>>()?;
     machine.shell = exports.join("; ");
 
@@ -114,6 +115,7 @@ impl Machine {
                 fs::copy(file, path.join(file.trim_start_matches('/'))).context(file)?;
             }
         }
+        fs::copy(installed("bin/kubectl"), path.join("usr/local/bin/kubectl")).context("kubectl")?;
         let sysroot = PathBuf::from(host(Command::new("rustc").args(["--print", "sysroot"]))?.trim());
         fs::create_dir_all(path.join("opt/rust"))?;
 

@@ -116,7 +116,7 @@ fn shell(kubeconfig: &Path, command: &str, input: &str) -> anyhow::Result<String
     let home = tempfile::tempdir()?;
     let file = home.path().join("input");
     std::fs::write(&file, input)?;
-    let tools = installed("venv/bin");
+    let tools = installed("bin");
     let output = Command::new("timeout")
         .args(["60", "sh", "-c", command])
         .env("KUBECONFIG", kubeconfig)

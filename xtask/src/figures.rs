@@ -1,8 +1,8 @@
-//! `cargo xtask figures`: the release build, measured from outside.
+//! `cargo xtask bench`: the release build, measured from outside.
 
 use crate::{
     build::{self, Profile},
-    images, paths,
+    paths,
     run::{cargo, command, run as execute},
     tools,
 };
@@ -14,7 +14,6 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
         return beside_kubernetes(arguments);
     }
     build::services(Profile::Release)?;
-    images::run()?;
     // With the features that the workspace has: what was built for the tests is used again.
     execute(cargo().args(["build", "--locked", "--workspace", "--bin", "figures"]))?;
     let mut figures = command(paths::target().join("debug/figures"));

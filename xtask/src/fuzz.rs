@@ -1,12 +1,13 @@
 //! `cargo xtask fuzz`: the targets of `fuzz/` under libFuzzer, by `cargo fuzz` on the stable toolchain.
 
-use std::{fs, path::PathBuf};
+use std::fs;
 
 use anyhow::Context as _;
 
 use crate::{
     paths,
-    run::{cargo, command, output, run as execute},
+    run::{command, output, run as execute},
+    tools,
 };
 
 const CARGO_FUZZ: &str = "0.13.1";
@@ -16,12 +17,12 @@ const STACK: usize = 128 << 20;
 /// What to fuzz, and how long.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Only these targets, such as `yaml`.
+    /// Run only these targets, such as `yaml`.
     targets: Vec<String>,
-    /// How long each runs.
+    /// Run time of each target.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
-    /// Without optimisation: built in a third of the time, and several times slower.
+    /// Build without optimization: faster to compile, several times slower to run.
     #[arg(long)]
     dev: bool,
 }
@@ -31,7 +32,7 @@ pub(crate) struct Options {
 /// # Errors
 /// Something can't be built, or a target fails: its input is in `fuzz/artifacts` then.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let (program, folder) = (installed()?, paths::root().join("fuzz"));
+    let (program, folder) = (tools::cargo_install("cargo-fuzz", CARGO_FUZZ)?, paths::root().join("fuzz"));
     // The versions that the services are built with.
     fs::copy(paths::root().join("Cargo.lock"), folder.join("Cargo.lock")).context("Cargo.lock")?;
     let mut targets = options.targets.clone();
@@ -50,15 +51,4 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         execute(fuzz.arg(format!("-max_total_time={}", options.seconds)))?;
     }
     Ok(())
-}
-
-fn installed() -> anyhow::Result<PathBuf> {
-    let root = paths::cache().join("tools").join(format!("cargo-fuzz-{CARGO_FUZZ}"));
-    let program = root.join("bin/cargo-fuzz");
-    if !program.exists() {
-        let mut install = cargo();
-        install.args(["install", "cargo-fuzz", "--locked", "--debug", "--version", CARGO_FUZZ, "--root"]).arg(root);
-        execute(install.env_remove("CARGO_TARGET_DIR"))?;
-    }
-    Ok(program)
 }

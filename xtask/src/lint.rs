@@ -1,22 +1,39 @@
-//! Formatting, clippy, dependencies, licences.
+//! Static checks of the Rust code, the Python code and the GitHub workflows.
 
 mod dependencies;
 
 use crate::{
     paths,
-    run::{cargo, command, run as execute},
+    run::{self, cargo, command, run},
 };
 
-/// Fails on the first finding.
-pub(crate) fn run() -> anyhow::Result<()> {
-    execute(cargo().args(["fmt", "--all", "--check"]))?;
-    dependencies::check()?;
-    execute(cargo().args(["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"]))?;
-    let deny = paths::tool("cargo-deny");
-    if deny.exists() {
-        execute(command(deny).args(["--offline", "check", "licenses", "bans", "sources"]))?;
-    } else {
-        println!("lint: cargo-deny is not installed (cargo xtask setup); licences were not checked");
-    }
-    Ok(())
+/// The Python code that ruff and mypy check.
+const PYTHON_SOURCES: [&str; 2] = ["tests/golden", "tests/conformance"];
+
+/// rustfmt, unused dependencies, clippy and licenses.
+pub(crate) fn rust() -> anyhow::Result<()> {
+    run::all([
+        run(cargo().args(["fmt", "--all", "--check"])),
+        dependencies::check(),
+        run(cargo().args(["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])),
+        run(command(paths::tool("cargo-deny")).args(["--locked", "check", "licenses", "bans", "sources"])),
+    ])
+}
+
+/// ruff and mypy.
+pub(crate) fn python() -> anyhow::Result<()> {
+    let ruff = |arguments: &[&str]| {
+        run(run::python("ruff").args(arguments).args(["--no-cache", "--config=.config/ruff.toml"]).args(PYTHON_SOURCES))
+    };
+    let mut mypy = run::python("mypy");
+    mypy.args(["--strict", "--cache-dir"]).arg(paths::target().join("mypy")).args(PYTHON_SOURCES);
+    run::all([ruff(&["format", "--check"]), ruff(&["check"]), run(&mut mypy)])
+}
+
+/// actionlint.
+pub(crate) fn workflows() -> anyhow::Result<()> {
+    // Named explicitly: actionlint finds them by itself only in a Git checkout.
+    let files = std::fs::read_dir(paths::root().join(".github/workflows"))?;
+    let files = files.map(|entry| Ok(entry?.path())).collect::<anyhow::Result<Vec<_>>>()?;
+    run(command(paths::tool("actionlint")).args(files))
 }

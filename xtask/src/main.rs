@@ -4,26 +4,30 @@
 mod build;
 mod cluster;
 mod conformance;
+mod dist;
 mod docker;
 mod facts;
 mod figures;
 mod fuzz;
 mod golden;
+mod host;
 mod images;
-mod ledger;
 mod lint;
+mod netns;
+mod pass_list;
 mod paths;
 mod run;
 mod setup;
 mod test;
 mod tools;
 mod up;
+mod vm;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Every command a developer or CI runs.
+/// Build, run and test Trireme.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
 struct Cli {
@@ -33,72 +37,82 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Installs what the project needs by apt and pip; running it again changes nothing.
+    /// Install the missing packages and tools of a cluster and its end-to-end tests.
     Setup,
-    /// Builds every service and the `trireme` command.
+    /// Build all services and the `trireme` CLI.
     Build {
-        /// Without optimisation.
+        /// Build without optimization.
         #[arg(long)]
         dev: bool,
     },
-    /// Sets up, builds, and runs `trireme up` with the arguments given (`--help` shows which there are).
+    /// Install missing packages, build, and run `trireme up`; see `up --help`.
     #[command(disable_help_flag = true)]
     Up {
-        /// Handed to `trireme up`, but for `--no-build`, which leaves setup and build out.
+        /// Arguments for `trireme up`; `--no-build` skips setup and build.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Builds the OCI archives of the pause and echo images and prints where they are.
+    /// Build the OCI archives of the pause and echo images and print their paths.
     Images {
-        /// Instead, gives the Docker Engine every image that docker-compose.yml names, without a registry.
+        /// Instead, build all images of docker-compose.yml into your Docker Engine, without a registry.
         #[arg(long)]
         compose: bool,
     },
-    /// Runs a command beside a Docker Engine of its own that has these images: a shell, say, and in it `docker compose up`. The
-    /// engine's network is its own too; it and all that runs in it end with the command.
+    /// Run a command against a temporary, isolated Docker Engine that has the Compose images (root).
     Engine {
-        /// The command.
+        /// The command to run, such as `bash`.
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },
-    /// Lints, unit tests, tests of the whole, and the golden records: what CI runs.
-    Test,
-    /// Formatting, clippy, dependencies that no code names, and licences.
+    /// Run all test suites, as CI does; `--quick` needs no root, Go or Docker.
+    Test(test::Options),
+    /// Run rustfmt, clippy, dependency and license checks, ruff, mypy and actionlint.
     Lint,
-    /// The tests of the whole with real kubectl and containerd.
+    /// Run the end-to-end tests with kubectl and containerd (root).
     E2e {
-        /// Handed to the test runner (a filter).
+        /// Arguments for nextest, such as a test name filter.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// The tests of the whole that have a stock kube-controller-manager, kube-scheduler or kubelet in place of ours (root). Go
-    /// builds them the first time, for some minutes.
+    /// Run end-to-end tests with upstream's controller manager, scheduler or kubelet swapped in (root).
     DropIn {
-        /// Handed to the test runner (a filter).
+        /// Arguments for nextest, such as a test name filter.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// The tests of docker-compose.yml, in a Docker Engine of their own.
+    /// Test docker-compose.yml in a temporary Docker Engine (root).
     Compose {
-        /// Handed to the test runner (a filter).
+        /// Arguments for nextest, such as a test name filter.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Replays the golden records and holds them against the committed ledgers.
+    /// Replay recordings of Kubernetes and etcd and check the pass lists.
     Golden(golden::Options),
-    /// Runs the upstream conformance tests against a cluster of two nodes and holds what passes against the committed ledger.
+    /// Run the Kubernetes conformance tests and check the pass list.
     Conformance(conformance::Options),
-    /// Measures the release build on this machine (root): `node`, `workers`, `tracing`, `api`; `--help` shows more.
-    #[command(disable_help_flag = true)]
-    Figures {
-        /// What to measure, and how.
+    /// Benchmark the release build: `node`, `workers`, `tracing` or `api` (root); see `bench --help`.
+    #[command(disable_help_flag = true, visible_alias = "figures")]
+    Bench {
+        /// The benchmark and its options.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Feeds made-up bodies, patches, selectors and expressions to the code that reads them, guided by coverage.
+    /// Fuzz the parsers of request bodies, patches, selectors and CEL expressions.
     Fuzz(fuzz::Options),
-    /// Makes the table of facts of the built-in kinds anew from the Go modules of Kubernetes.
+    /// Regenerate crates/kinds/facts.txt from the Kubernetes Go modules.
     Facts,
+    /// Build the release archive and print its path.
+    Dist,
+    /// Install from the archive and with `cargo install --git`, and run a Deployment with each (root).
+    InstallTest,
+    /// Run the Dockerfile's compile stages on stand-in base images (root, Go).
+    Dockerfile,
+    /// Test the release archive in an emulated VM with systemd, cgroup v2 and Docker (root, Go).
+    Vm {
+        /// Control the VM instead: build, start, run COMMAND or stop.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
 }
 
 fn main() -> ExitCode {
@@ -121,16 +135,20 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             images::run().map(|files| files.iter().for_each(|f| println!("{}", f.display())))
         }
         Command::Engine { command } => docker::beside_engine(&command),
-        Command::Test => test::all(),
-        Command::Lint => lint::run(),
+        Command::Test(options) => test::all(&options),
+        Command::Lint => test::lint(),
         Command::E2e { arguments } => test::e2e(&arguments),
         Command::DropIn { arguments } => test::drop_in(&arguments),
         Command::Compose { arguments } => test::compose(&arguments),
         Command::Golden(options) => golden::run(&options),
         Command::Conformance(options) => conformance::run(&options),
-        Command::Figures { arguments } => figures::run(&arguments),
+        Command::Bench { arguments } => figures::run(&arguments),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Facts => facts::run(),
+        Command::Dist => dist::archive().map(|path| println!("{}", path.display())),
+        Command::InstallTest => dist::install_test(),
+        Command::Dockerfile => docker::compile::run(),
+        Command::Vm { arguments } => vm::run(&arguments),
     }
     .map(|()| ExitCode::SUCCESS)
 }

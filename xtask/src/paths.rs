@@ -22,26 +22,22 @@ pub(crate) fn cache() -> PathBuf {
     )
 }
 
-/// The Python environment that `setup` makes: kubectl, cargo-nextest, what the golden programs import.
+/// The Python environment with `tests/requirements.txt`.
 pub(crate) fn venv() -> PathBuf {
     cache().join("venv")
 }
 
-/// A program of the Python environment.
+/// The directory of links to the tools that [`crate::tools::Tool::ensure`] selected.
+pub(crate) fn tools() -> PathBuf {
+    cache().join("bin")
+}
+
+/// The link to one of those tools.
 pub(crate) fn tool(name: &str) -> PathBuf {
-    venv().join("bin").join(name)
+    tools().join(name)
 }
 
-/// The golden records: `$TRIREME_GOLDEN`, else `../shared/golden`; `None` if there is no such folder.
-pub(crate) fn golden() -> Option<PathBuf> {
-    let folder = std::env::var_os("TRIREME_GOLDEN").map_or_else(|| root().join("../shared/golden"), PathBuf::from);
-    folder.is_dir().then_some(folder)
-}
-
-/// What makes the kit of the conformance tests: `$TRIREME_CONFORMANCE`, else `../shared/conformance`; `None` if there is no such
-/// folder.
-pub(crate) fn conformance() -> Option<PathBuf> {
-    let named = std::env::var_os("TRIREME_CONFORMANCE");
-    let folder = named.map_or_else(|| root().join("../shared/conformance"), PathBuf::from);
-    folder.is_dir().then_some(folder)
+/// Upstream's protobuf fixtures and API documents: `$TRIREME_GOLDEN`, relative to the checkout.
+pub(crate) fn upstream_files() -> Option<PathBuf> {
+    std::env::var_os("TRIREME_GOLDEN").filter(|path| !path.is_empty()).map(|path| root().join(path))
 }

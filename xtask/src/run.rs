@@ -3,11 +3,12 @@
 use std::{
     ffi::OsStr,
     process::{Command, Stdio},
+    thread::ScopedJoinHandle,
 };
 
 use anyhow::{Context as _, bail};
 
-use crate::paths;
+use crate::{host, paths};
 
 /// A command in the root of the checkout, with the project's tools first in its PATH.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
@@ -19,15 +20,14 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
             command.env_remove(name);
         }
     }
-    let tools = paths::venv().join("bin");
-    let path = std::env::var("PATH").unwrap_or_default();
-    command.current_dir(paths::root()).env("PATH", format!("{}:{path}", tools.display()));
+    let path = std::env::join_paths([paths::tools()].into_iter().chain(host::search_path()));
+    command.current_dir(paths::root()).envs(path.map(|path| ("PATH", path)));
     command
 }
 
 /// Runs it; an error names what was run and how it ended.
 pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
-    let shown = format!("{command:?}");
+    let shown = command_line(command);
     let status = command.status().with_context(|| format!("cannot run {shown}"))?;
     if !status.success() {
         bail!("{shown}: {status}");
@@ -37,7 +37,7 @@ pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
 
 /// Runs it and gives back what it printed.
 pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
-    let shown = format!("{command:?}");
+    let shown = command_line(command);
     let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot run {shown}"))?;
     if !output.status.success() {
         bail!("{shown}: {}", output.status);
@@ -48,4 +48,28 @@ pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
 /// `cargo` as it was called for this program.
 pub(crate) fn cargo() -> Command {
     command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// Runs a module of the project's Python environment.
+pub(crate) fn python(module: &str) -> Command {
+    let mut python = command(paths::venv().join("bin/python"));
+    python.args(["-B", "-m", module]);
+    python
+}
+
+/// Evaluates every result, and fails with all of their errors.
+pub(crate) fn all(results: impl IntoIterator<Item = anyhow::Result<()>>) -> anyhow::Result<()> {
+    let errors: Vec<String> = results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
+    if errors.is_empty() { Ok(()) } else { bail!("{}", errors.join("\n")) }
+}
+
+/// Waits for a thread and propagates its panic.
+pub(crate) fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// The binary and its arguments, without the environment.
+fn command_line(command: &Command) -> String {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    format!("`{}`", words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" "))
 }

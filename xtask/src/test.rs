@@ -1,84 +1,164 @@
-//! What CI runs.
+//! `cargo xtask test`: schedules the suites and prints a summary.
 
-use std::process::Command;
+mod nextest;
+mod suite;
+mod summary;
 
-use anyhow::anyhow;
+use std::{thread, time::Instant};
 
+use clap::ValueEnum as _;
+
+use self::{
+    suite::Suite,
+    summary::{Outcome, Row},
+};
 use crate::{
-    build, conformance, docker, golden, images, lint, paths,
-    run::{command, run},
+    build, images, netns,
+    run::{join, run},
     setup, tools,
 };
 
-/// Lints, every crate's tests, the tests of the whole, the quick conformance tests, the golden records. One profile and one
-/// set of features for all, so that what they link is compiled once.
-pub(crate) fn all() -> anyhow::Result<()> {
-    setup::with_clients()?;
-    // The first time, Go programs are built for some minutes: beside what cargo does.
-    std::thread::scope(|scope| {
-        let docker = scope.spawn(setup::docker);
-        lint::run()?;
-        build::everything()?;
-        images::run()?;
-        docker.join().map_err(|_| anyhow!("setup of Docker panicked"))?
-    })?;
-    nextest(&["-E", "not package(trireme-tests)"])?;
-    nextest(&["-E", "package(trireme-tests)"])?;
-    in_docker(&[])?;
-    conformance::gate()?;
-    if paths::golden().is_none() {
-        println!("test: no golden records here (TRIREME_GOLDEN, by default ../shared/golden): they were not replayed");
-        return Ok(());
-    }
-    golden::replay(&golden::Options::default())
+/// Which suites to run.
+#[derive(clap::Args, Default)]
+pub(crate) struct Options {
+    /// Run only the suites that need no root, Go or Docker: lint, python, unit and golden.
+    #[arg(long, conflicts_with = "only")]
+    quick: bool,
+    /// Run only these suites (comma-separated).
+    #[arg(long, value_name = "SUITES", value_delimiter = ',')]
+    only: Vec<Suite>,
+    /// Leave these suites out (comma-separated).
+    #[arg(long, value_name = "SUITES", value_delimiter = ',', hide_possible_values = true)]
+    exclude: Vec<Suite>,
+    /// Fail if a selected suite is skipped because a prerequisite is missing.
+    #[arg(long)]
+    no_skips: bool,
+    /// Do not overlap the conformance and golden suites with the end-to-end tests.
+    #[arg(long)]
+    serial: bool,
 }
 
-/// The tests of the whole. They need root and containerd.
+impl Options {
+    fn suites(&self) -> Vec<Suite> {
+        let only = if self.quick { &Suite::QUICK[..] } else { &self.only };
+        let selected = |suite: &Suite| (only.is_empty() || only.contains(suite)) && !self.exclude.contains(suite);
+        Suite::value_variants().iter().copied().filter(selected).collect()
+    }
+}
+
+/// Runs every selected suite, whether or not earlier ones failed.
+pub(crate) fn all(options: &Options) -> anyhow::Result<()> {
+    setup::require_linux()?;
+    let started = Instant::now();
+    let (lints, tests): (Vec<_>, Vec<_>) = options.suites().into_iter().partition(|suite| Suite::LINTS.contains(suite));
+    let (lints, mut rows) = prepare(&lints);
+    // With a cold cache, Go builds tools for many minutes; overlap that with cargo.
+    let (built, (ready, unprepared)) = thread::scope(|scope| {
+        let preparation = scope.spawn(|| prepare(&tests));
+        rows.extend(run_in_order(&lints));
+        let build = (!tests.is_empty()).then(|| Row::measure("build", build_tests));
+        let built = build.as_ref().is_none_or(|row| row.outcome == Outcome::Passed);
+        rows.extend(build);
+        (built, join(preparation))
+    });
+    if !built {
+        rows.extend(ready.iter().map(|suite| Row::skipped(&suite.name(), "the build failed")));
+    } else if options.serial {
+        rows.extend(run_in_order(&ready));
+    } else {
+        rows.extend(run_overlapped(&ready));
+    }
+    rows.extend(unprepared);
+    print!("\n{}", summary::table(&rows, started.elapsed()));
+    summary::verdict(&rows, options.no_skips)
+}
+
+/// `cargo xtask lint`.
+pub(crate) fn lint() -> anyhow::Result<()> {
+    all(&Options { only: Suite::LINTS.to_vec(), ..Options::default() })
+}
+
+/// Installs prerequisites. Returns the suites that can run, and a row for each one that cannot.
+fn prepare(suites: &[Suite]) -> (Vec<Suite>, Vec<Row>) {
+    let (mut ready, mut rows) = (Vec::new(), Vec::new());
+    for suite in suites {
+        let row = Row::measure(&suite.name(), || suite.prepare());
+        if row.outcome == Outcome::Passed {
+            ready.push(*suite);
+        } else {
+            rows.push(row);
+        }
+    }
+    (ready, rows)
+}
+
+fn run_in_order(suites: &[Suite]) -> Vec<Row> {
+    let run = |suite: &Suite| {
+        println!("test: running {}", suite.name());
+        Row::measure(&suite.name(), || suite.run())
+    };
+    suites.iter().map(run).collect()
+}
+
+/// The end-to-end tests run one at a time and mostly wait. The conformance and golden suites start no node and have their own
+/// network namespaces, so they run at the same time. Every other suite has the machine to itself.
+fn run_overlapped(suites: &[Suite]) -> Vec<Row> {
+    let group = |members: &[Suite]| suites.iter().copied().filter(|suite| members.contains(suite)).collect::<Vec<_>>();
+    let (foreground, background) = (group(&[Suite::E2e]), group(&[Suite::Golden, Suite::Conformance]));
+    let mut exclusive = suites.to_vec();
+    exclusive.retain(|suite| !foreground.contains(suite) && !background.contains(suite));
+    let mut rows = run_in_order(&exclusive);
+    thread::scope(|scope| {
+        let background = scope.spawn(|| run_in_order(&background));
+        rows.extend(run_in_order(&foreground));
+        rows.extend(join(background));
+    });
+    rows
+}
+
+/// One profile and one feature set for all suites, so that everything is compiled once.
+pub(crate) fn build_tests() -> anyhow::Result<()> {
+    build::everything()?;
+    // The kubelet's integration tests import these archives.
+    images::run().map(drop)
+}
+
+/// `cargo xtask e2e`.
 pub(crate) fn e2e(arguments: &[String]) -> anyhow::Result<()> {
-    setup::with_clients()?;
-    build::everything()?;
-    images::run()?;
-    let mut all = vec!["-E", "package(trireme-tests)"];
-    all.extend(arguments.iter().map(String::as_str));
-    nextest(&all)
+    Suite::E2e.prepare()?;
+    build_tests()?;
+    let tests = || run(nextest::select(nextest::E2E).args(arguments));
+    // The bare-machine test downloads packages, and creates its own namespaces.
+    if arguments.iter().any(|argument| argument == "bare") { tests() } else { netns::isolated(tests) }
 }
 
-/// The tests of the whole with components of Kubernetes in place of ours. They need root.
+/// `cargo xtask drop-in`.
 pub(crate) fn drop_in(arguments: &[String]) -> anyhow::Result<()> {
+    Suite::E2e.prepare()?;
     tools::COMPONENTS.iter().try_for_each(tools::GoProgram::ensure)?;
-    setup::with_clients()?;
-    build::everything()?;
-    images::run()?;
-    let mut tests = tests(&["-E", "package(trireme-tests) and test(/^drop_in::/)", "--run-ignored", "only"]);
-    for program in &tools::COMPONENTS {
-        tests.env(program.variable(), program.path());
-    }
-    run(tests.args(arguments))
+    build_tests()?;
+    let mut tests = nextest::select_ignored(nextest::DROP_IN);
+    tests.envs(tools::COMPONENTS.iter().map(|program| (program.variable(), program.path())));
+    netns::isolated(|| run(tests.args(arguments)))
 }
 
-/// The tests of docker-compose.yml. They need root.
+/// `cargo xtask compose`.
 pub(crate) fn compose(arguments: &[String]) -> anyhow::Result<()> {
-    setup::run()?;
-    setup::docker()?;
+    Suite::Compose.prepare()?;
     build::everything()?;
-    in_docker(&arguments.iter().map(String::as_str).collect::<Vec<_>>())
+    nextest::compose(arguments)
 }
 
-fn in_docker(arguments: &[&str]) -> anyhow::Result<()> {
-    let engine = docker::with_images()?;
-    let mut command = engine.command(paths::tool("cargo-nextest"));
-    command.args(NEXTEST).args(["--ignore-default-filter", "-E", "package(trireme-tests) and binary(compose)"]);
-    run(command.args(arguments))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-const NEXTEST: [&str; 5] = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast"];
-
-fn nextest(arguments: &[&str]) -> anyhow::Result<()> {
-    run(&mut tests(arguments))
-}
-
-fn tests(arguments: &[&str]) -> Command {
-    let mut command = command(paths::tool("cargo-nextest"));
-    command.args(NEXTEST).args(arguments).env("TRIREME_BIN", build::TESTED.folder());
-    command
+    #[test]
+    fn suites_are_selected_in_a_fixed_order() {
+        assert_eq!(Options::default().suites(), Suite::value_variants());
+        let only = Options { only: vec![Suite::E2e, Suite::Lint, Suite::E2e], ..Options::default() };
+        assert_eq!(only.suites(), [Suite::Lint, Suite::E2e]);
+        let quick = Options { quick: true, exclude: vec![Suite::Lint], ..Options::default() };
+        assert_eq!(quick.suites(), [Suite::Python, Suite::Unit, Suite::Golden]);
+    }
 }

@@ -1,12 +1,16 @@
-//! Programs that only Go's module proxy has for Debian, built once for each version and kept outside the checkout.
+//! Third-party binaries, built once per version into the cache.
+
+mod versioned;
 
 use std::{fs, path::PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 
+pub(crate) use self::versioned::{Tool, cargo_install};
 use crate::{
-    paths,
+    host, paths,
     run::{command, output, run as execute},
+    setup,
 };
 
 /// A program of a Go module.
@@ -25,6 +29,17 @@ pub(crate) const COMPOSE: GoProgram = GoProgram {
     exclude: Some("github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc"),
     ..GoProgram::new("docker-compose", "v2.40.3", "github.com/docker/compose/v2/cmd")
 };
+/// containerd, its runc shim and its CLI, for the node image.
+pub(crate) const CONTAINERD: [GoProgram; 3] = [
+    GoProgram::new("containerd", CONTAINERD_VERSION, "github.com/containerd/containerd/v2/cmd/containerd"),
+    GoProgram::new(
+        "containerd-shim-runc-v2",
+        CONTAINERD_VERSION,
+        "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2",
+    ),
+    GoProgram::new("ctr", CONTAINERD_VERSION, "github.com/containerd/containerd/v2/cmd/ctr"),
+];
+const CONTAINERD_VERSION: &str = "v2.4.2";
 /// Looks into a container runtime.
 pub(crate) const CRICTL: GoProgram = GoProgram::new("crictl", "v1.37.0", "sigs.k8s.io/cri-tools/cmd/crictl");
 /// Keeps traces and shows them; the module has the API and not the pages.
@@ -73,10 +88,8 @@ impl GoProgram {
         if program.exists() {
             return Ok(());
         }
-        if command("go").arg("version").output().is_err() {
-            bail!("{} is built with Go 1.26 or newer, and there is none: https://go.dev/doc/install", self.name);
-        }
-        println!("building {} {}: the first time that takes minutes", self.name, self.version);
+        require_go(self.name)?;
+        println!("setup: building {} into {}; this takes a few minutes", self.name, folder.display());
         // A module of its own: programs whose module replaces others cannot be built by `go install`.
         let module = tempfile::tempdir()?;
         let exclude = self.exclude.map(|version| format!("exclude {version}\n")).unwrap_or_default();
@@ -91,12 +104,23 @@ impl GoProgram {
         execute(go().args(["get", "-tool", &format!("{}@{}", self.package, self.version)]))?;
         fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
         let new = program.with_extension("new");
-        // Of Kubernetes' programs nothing else says which version they are.
-        let stamp = self.staged.map(|_| format!(" -X k8s.io/component-base/version.gitVersion={}", self.version));
+        let stamp = self.staged.map(|_| kubernetes_version_flags(self.version));
         let flags = format!("-ldflags=-s -w{}", stamp.unwrap_or_default());
         execute(go().args(["build", "-trimpath", &flags, "-o"]).arg(&new).arg(self.package))?;
         fs::rename(&new, &program).with_context(|| program.display().to_string())
     }
+}
+
+/// Fails with [`setup::Unavailable`] if Go is not installed.
+pub(crate) fn require_go(to_build: &str) -> anyhow::Result<()> {
+    setup::require(host::find("go").is_some(), &format!("needs Go 1.26 or newer to build {to_build}"))
+}
+
+/// Kubernetes binaries learn their version only from the linker.
+fn kubernetes_version_flags(version: &str) -> String {
+    let values = [version].into_iter().chain(version.trim_start_matches('v').split('.'));
+    let variables = ["gitVersion", "gitMajor", "gitMinor"].into_iter().zip(values);
+    variables.map(|(name, value)| format!(" -X k8s.io/component-base/version.{name}={value}")).collect()
 }
 
 /// The directives of a go.mod that take what Kubernetes' module has in folders beside it from modules of their own.

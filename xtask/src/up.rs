@@ -1,7 +1,6 @@
 //! `cargo xtask up`: set up, build, run `trireme up`.
 
 use std::{
-    os::unix::fs::MetadataExt as _,
     path::Path,
     process::{Command, ExitCode},
 };
@@ -10,9 +9,9 @@ use anyhow::{Context as _, bail};
 
 use crate::{
     build::{self, Profile},
-    images, paths,
+    host, images,
     run::{cargo, command, run as execute},
-    setup,
+    setup::{self, requirements},
 };
 
 /// Does everything a bare machine needs, then hands over to `trireme up`, whose message and exit code stand as they are.
@@ -20,11 +19,13 @@ use crate::{
 /// # Errors
 /// Something before that.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
+    setup::require_linux()?;
     let trireme = Profile::Release.folder().join("trireme");
     if arguments.iter().any(|a| a == "--help" || a == "-h") {
         return help(&trireme);
     }
-    if has_nodes(arguments) && !is_root() {
+    let selection = Selection::parse(arguments);
+    if selection.has_nodes() && !host::is_root() {
         eprintln!(
             "trireme: a node needs root (containers, network): run this as root, or start the control plane alone with --nodes 0"
         );
@@ -32,16 +33,17 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     }
     let (no_build, arguments): (Vec<_>, Vec<_>) = arguments.iter().partition(|a| *a == "--no-build");
     if no_build.is_empty() {
-        setup::run()?;
+        // The control plane alone needs no system package, and so no root.
+        if selection.has_nodes() {
+            setup::install(&requirements::for_parts(&selection.only))?;
+        }
         build::services(Profile::Release)?;
-        images::run()?;
     } else if !trireme.is_file() {
         bail!("nothing is built yet: leave out --no-build");
     }
     let ended = ended(command(&trireme).arg("up").args(arguments))?;
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    if ended == ExitCode::SUCCESS && !std::env::split_paths(&path).any(|folder| folder.join("kubectl").is_file()) {
-        println!("  export PATH={}:$PATH", quoted(&paths::venv().join("bin")));
+    if ended == ExitCode::SUCCESS && host::find("kubectl").is_none() {
+        println!("kubectl is not in PATH; to install it, see https://kubernetes.io/docs/tasks/tools/");
     }
     Ok(ended)
 }
@@ -52,7 +54,7 @@ fn help(trireme: &Path) -> anyhow::Result<ExitCode> {
         execute(cargo().args(["build", "--locked", "--release", "--package", "trireme-cli"]))?;
     }
     let ended = ended(command(trireme).args(["up", "--help"]))?;
-    println!("\nOf `cargo xtask up`:\n      --no-build\n          Leaves setup and build out");
+    println!("\nOptions of `cargo xtask up`:\n      --no-build\n          Skip setup and build");
     Ok(ended)
 }
 
@@ -63,30 +65,33 @@ fn ended(command: &mut Command) -> anyhow::Result<ExitCode> {
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
-/// Whether `trireme up` may start nodes, as far as can be told before it is built.
-fn has_nodes(arguments: &[String]) -> bool {
-    let mut words = arguments.iter().map(String::as_str);
-    while let Some(word) = words.next() {
-        let (option, value) = word.split_once('=').map_or((word, None), |(option, value)| (option, Some(value)));
-        match option {
-            // It knows which of its parts need root.
-            "--only" => return false,
-            "--nodes" if value.or_else(|| words.next()) == Some("0") => return false,
-            _ => {}
+/// The arguments of `trireme up` that decide what to install. `trireme` validates them once it is built.
+#[derive(Default)]
+struct Selection<'a> {
+    only: Vec<&'a str>,
+    zero_nodes: bool,
+}
+
+impl<'a> Selection<'a> {
+    fn parse(arguments: &'a [String]) -> Self {
+        let mut selection = Self::default();
+        let mut words = arguments.iter().map(String::as_str);
+        while let Some(word) = words.next() {
+            let (option, inline) = word.split_once('=').map_or((word, None), |(option, value)| (option, Some(value)));
+            let mut value = || inline.or_else(|| words.next()).unwrap_or_default();
+            match option {
+                "--only" => selection.only.extend(value().split(',')),
+                "--nodes" => selection.zero_nodes = value().parse() == Ok(0_u8),
+                _ => {}
+            }
         }
+        selection
     }
-    true
-}
 
-fn is_root() -> bool {
-    std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
-}
-
-/// A path as one word of a shell.
-fn quoted(path: &Path) -> String {
-    let path = path.display().to_string();
-    let plain = |c: char| c.is_alphanumeric() || "/._-+:,@%=".contains(c);
-    if path.chars().all(plain) { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
+    fn has_nodes(&self) -> bool {
+        !self.zero_nodes
+            && (self.only.is_empty() || self.only.iter().any(|part| requirements::NODE_PARTS.contains(part)))
+    }
 }
 
 #[cfg(test)]
@@ -95,11 +100,21 @@ mod tests {
 
     #[test]
     fn what_needs_root_is_told_from_the_arguments() {
-        let has = |line: &str| has_nodes(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
-        for line in ["", "--nodes 2", "--nodes=10", "--no-build --set x.nodes=0", "--api-port 0"] {
+        let has =
+            |line: &str| Selection::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).has_nodes();
+        for line in [
+            "",
+            "--nodes 2",
+            "--nodes=10",
+            "--no-build --set x.nodes=0",
+            "--api-port 0",
+            "--only store --only=dns,proxy",
+        ] {
             assert!(has(line), "{line}");
         }
-        for line in ["--nodes 0", "--no-build --nodes=0", "--only store,apiserver", "--only=store"] {
+        for line in
+            ["--nodes 0", "--no-build --nodes=0", "--only store,apiserver", "--only=store", "--only kubelet --nodes 0"]
+        {
             assert!(!has(line), "{line}");
         }
     }
@@ -111,11 +126,5 @@ mod tests {
         {
             assert_eq!(ended(Command::new("sh").args(["-c", script])).unwrap(), code, "{script}");
         }
-    }
-
-    #[test]
-    fn a_path_with_blanks_is_quoted() {
-        assert_eq!(quoted(Path::new("/home/me/bin")), "/home/me/bin");
-        assert_eq!(quoted(Path::new("/my home/bin")), "'/my home/bin'");
     }
 }

@@ -1,22 +1,17 @@
-//! Where the recorded answers of Kubernetes are.
+//! Locates upstream's protobuf fixtures and API documents, which are not in this repository.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-/// The folder of the golden record: `$TRIREME_GOLDEN`, else `../shared/golden` beside the checkout. Without one the tests that
-/// need it are skipped, and say so.
+/// The directory named by `$TRIREME_GOLDEN`, if that is set.
+///
+/// A test that needs it must be marked `#[ignore = "needs TRIREME_GOLDEN"]` and fail on `None`, so that it never passes without
+/// checking anything. The `upstream` suite of `cargo xtask test` runs those tests.
 ///
 /// # Panics
-/// If one was named and is not there.
+/// If the variable does not name a directory.
 #[must_use]
-#[allow(clippy::print_stderr, reason = "who runs the tests is to see what was left out")]
 pub fn golden() -> Option<PathBuf> {
-    let named = std::env::var_os("TRIREME_GOLDEN").map(PathBuf::from);
-    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/golden");
-    let folder = named.clone().unwrap_or_else(beside);
-    if folder.is_dir() {
-        return Some(folder);
-    }
-    assert!(named.is_none(), "no golden record at {}", folder.display());
-    eprintln!("skipped: no golden record at {} (set TRIREME_GOLDEN)", folder.display());
-    None
+    let directory = PathBuf::from(std::env::var_os("TRIREME_GOLDEN")?);
+    assert!(directory.is_dir(), "TRIREME_GOLDEN: {} is not a directory", directory.display());
+    Some(directory)
 }

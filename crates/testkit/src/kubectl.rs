@@ -45,7 +45,7 @@ impl Output {
 
 /// Where kubectl is: `$KUBECTL`, else the one `cargo xtask setup` installed, else the one in PATH.
 pub(crate) fn program() -> PathBuf {
-    let ours = installed("venv/bin/kubectl");
+    let ours = installed("bin/kubectl");
     std::env::var_os("KUBECTL")
         .map_or_else(|| if ours.exists() { ours } else { PathBuf::from("kubectl") }, PathBuf::from)
 }

@@ -4,7 +4,7 @@
 //!   dropped; processes of it can be killed and started again.
 //! - [`kubectl`] and [`Cluster::kubectl`]: the unmodified kubectl, with what it printed and how it ended.
 //! - [`installed()`]: where the programs are that tests drive a cluster with.
-//! - [`golden()`]: where the recorded answers of Kubernetes are.
+//! - [`golden()`]: the directory with upstream's protobuf fixtures and API documents.
 //! - [`Collector`]: takes spans over OTLP and answers what trace they form.
 //! - [`netns`]: network namespaces as nodes, Pods and neighbours.
 //! - [`poll`]: waits for a state with a deadline. Nothing here sleeps in place of looking.

@@ -49,7 +49,7 @@ fn a_chart_is_installed_upgraded_rolled_back_and_uninstalled() -> anyhow::Result
 
 /// `helm ARGUMENTS` in the namespace of the test, beside its chart.
 fn helm(cluster: &Cluster, arguments: &str) -> anyhow::Result<Output> {
-    let mut command = Command::new(installed("tools/helm-v4.3.1/helm"));
+    let mut command = Command::new(installed("bin/helm"));
     command.args(arguments.split_whitespace()).current_dir(folder());
     command.env("KUBECONFIG", cluster.kubeconfig()).env("HELM_NAMESPACE", "shop").env("HOME", cluster.state());
     kubectl::run(command, "")

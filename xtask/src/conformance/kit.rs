@@ -13,41 +13,51 @@ use anyhow::{Context as _, bail};
 use crate::{
     paths,
     run::{command, run},
+    setup, tools,
 };
 
 /// How long the registry may take until it serves.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What `kit.sh` of the recipes made.
+/// What `build-images.sh` runs, with the Debian packages.
+const IMAGE_TOOLS: &[(&str, &str)] =
+    &[("debootstrap", "debootstrap"), ("make", "make"), ("gcc", "gcc"), ("bzip2", "bzip2"), ("python3", "python3")];
+
+/// The output of the build scripts in `tests/conformance`.
 pub(crate) struct Kit {
     recipes: PathBuf,
     folder: PathBuf,
 }
 
 impl Kit {
-    /// The one in the cache, if it is whole.
-    fn standing() -> Option<Self> {
-        let kit = Self { recipes: paths::conformance()?, folder: paths::cache().join("conformance") };
-        // The list of images is written last.
-        kit.folder.join("img/oci/names.json").is_file().then_some(kit)
+    /// The kit in the cache, which may not be built yet.
+    pub(crate) fn in_cache() -> Self {
+        Self { recipes: paths::root().join("tests/conformance"), folder: paths::cache().join("conformance") }
     }
 
-    /// The one in the cache; what it lacks is made.
-    ///
-    /// # Errors
-    /// There are no recipes, or one fails.
-    pub(crate) fn made() -> anyhow::Result<Self> {
-        if let Some(kit) = Self::standing() {
-            return Ok(kit);
+    /// Builds e2e.test and ginkgo if they are missing.
+    pub(crate) fn ensure_tests(&self) -> anyhow::Result<()> {
+        if ["e2e.test", "ginkgo"].iter().all(|name| self.program(name).is_file()) {
+            return Ok(());
         }
-        let recipes = paths::conformance().context(
-            "nothing makes the kit of the conformance tests: set TRIREME_CONFORMANCE to the folder of its recipes (by default \
-             ../shared/conformance)",
-        )?;
-        let folder = paths::cache().join("conformance");
-        println!("conformance: making the kit in {}: the first time half an hour of CPU time", folder.display());
-        run(command("bash").arg(recipes.join("kit.sh")).arg(&folder))?;
-        Self::standing().context("kit.sh made no list of images")
+        self.build("build-tests.sh", "the conformance tests")
+    }
+
+    /// Builds the images of the tests' Pods if they are missing.
+    pub(crate) fn ensure_images(&self) -> anyhow::Result<()> {
+        // The index is written last.
+        if self.folder.join("img/oci/names.json").is_file() {
+            return Ok(());
+        }
+        setup::require(cfg!(target_arch = "x86_64"), "the conformance images can be built only on x86-64")?;
+        setup::programs(IMAGE_TOOLS)?;
+        self.build("build-images.sh", "the conformance images")
+    }
+
+    fn build(&self, script: &str, output: &str) -> anyhow::Result<()> {
+        tools::require_go(output)?;
+        println!("setup: building {output} into {}; this takes many minutes", self.folder.display());
+        run(command("nice").args(["-n", "10", "bash"]).arg(self.recipes.join(script)).arg(&self.folder))
     }
 
     /// One of its programs.

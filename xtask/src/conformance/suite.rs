@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail};
 use serde_json::Value;
 
 use super::{kit::Kit, list::Test};
-use crate::{ledger, paths, run::command};
+use crate::{paths, run::command};
 
 /// How much of a failure's message is shown.
 const SHOWN: usize = 300;
@@ -42,8 +42,8 @@ impl Suite<'_> {
         fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
         let folder = folder.canonicalize().with_context(|| folder.display().to_string())?;
         let log = fs::File::create(folder.join("log")).with_context(|| folder.display().to_string())?;
-        let names: Vec<String> = tests.iter().map(|test| ledger::escaped(&test.name)).collect();
-        println!("conformance: {} tests; how they go: {}", tests.len(), folder.join("log").display());
+        let names: Vec<String> = tests.iter().map(|test| regex_escape(&test.name)).collect();
+        println!("conformance: {} tests; log: {}", tests.len(), folder.join("log").display());
 
         let mut ginkgo = command(self.kit.program("ginkgo"));
         ginkgo.args(["--no-color", "--timeout=3h", "--json-report=report.json"]);
@@ -69,6 +69,10 @@ impl Suite<'_> {
         }
         Ok(results.into_iter().filter_map(|(name, result)| result.is_ok().then_some(name)).collect())
     }
+}
+
+fn regex_escape(name: &str) -> String {
+    name.chars().flat_map(|c| (!c.is_alphanumeric() && c.is_ascii()).then_some('\\').into_iter().chain([c])).collect()
 }
 
 /// The tests of a report that ran to an end, and the first words of why one failed. Also what fails before the first test is

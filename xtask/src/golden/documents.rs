@@ -4,7 +4,7 @@
 //! reason why it differs, in `documents.differences`.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
     io::Write as _,
     path::{Path, PathBuf},
@@ -13,41 +13,37 @@ use std::{
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
-use super::{Options, ledger_file, lines};
-use crate::{cluster::Cluster, ledger, paths, run::command};
+use super::{Options, api_server, directory, replay};
+use crate::pass_list::Results;
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-pub(super) fn replay(records: &Path, part: &Cluster, options: &Options) -> anyhow::Result<()> {
-    let folder = records.join("documents");
-    let file = part.folder().join("documents.jsonl");
-    let passed = part.folder().join("documents");
-    let cases = cases(&folder)?;
+pub(super) fn replay(upstream: &Path, options: &Options) -> anyhow::Result<()> {
+    // A separate server: the exchanges add custom resources, which would show in the documents.
+    let cluster = api_server()?;
+    let file = cluster.folder().join("documents.jsonl");
+    let cases = cases(&upstream.join("documents"))?;
     let mut text = fs::File::create(&file).with_context(|| file.display().to_string())?;
     for case in cases.values() {
         writeln!(text, "{case}")?;
     }
-    let mut replay = command(paths::tool("python3"));
-    replay.arg(records.join("golden.py")).arg("replay").arg("--kubeconfig").arg(part.kubeconfig());
-    replay.arg("--passed").arg(&passed).args(["--fail", &options.fail.to_string()]).arg(&file);
-    // Its exit code says whether everything matched.
-    replay.status().context("golden.py")?;
-    let matched = lines(&passed)?;
-    explained(&cases.into_keys().collect(), &matched)?;
-    ledger::check(&ledger_file("documents"), &matched, options.update)
+    let mut command = replay::command("exchanges", options);
+    let results = replay::results(command.arg(&file).arg("--kubeconfig").arg(cluster.kubeconfig()))?;
+    check_reasons(&cases, &results)?;
+    options.check("documents", &results)
 }
 
-/// Whether everything that does not match has its reason, and nothing else.
-fn explained(all: &BTreeSet<String>, matched: &BTreeSet<String>) -> anyhow::Result<()> {
-    let file = paths::root().join("tests/golden/documents.differences");
+/// Checks that `documents.differences` explains exactly the documents that differ.
+fn check_reasons(cases: &BTreeMap<String, Value>, results: &Results) -> anyhow::Result<()> {
+    let file = directory().join("documents.differences");
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     let reasons: BTreeMap<&str, &str> =
         text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(": ")).collect();
-    let differ: BTreeSet<&str> = all.difference(matched).map(String::as_str).collect();
-    let unexplained: Vec<&&str> = differ.iter().filter(|id| !reasons.contains_key(**id)).collect();
-    let stale: Vec<&&str> = reasons.keys().filter(|id| !differ.contains(**id)).collect();
+    let unexplained: Vec<_> = results.keys().filter(|id| !results[*id] && !reasons.contains_key(id.as_str())).collect();
+    let stale: Vec<_> =
+        reasons.keys().filter(|id| !cases.contains_key(**id) || results.get(**id) == Some(&true)).collect();
     if !unexplained.is_empty() || !stale.is_empty() {
-        bail!("{}: without a reason: {unexplained:?}; match now or are no documents: {stale:?}", file.display());
+        bail!("{}: unexplained differences: {unexplained:?}; stale entries: {stale:?}", file.display());
     }
     Ok(())
 }

@@ -1,229 +1,146 @@
-//! Replays the golden records: what the real API server and the real etcd answered.
-//!
-//! The records lie outside the repository (`$TRIREME_GOLDEN`, by default `../shared/golden`); the ledgers of what
-//! matches are committed and only grow.
+//! Replays recordings of Kubernetes and etcd against Trireme, and checks the pass lists in `tests/golden`.
 
 mod documents;
 mod protobuf;
+mod replay;
+mod situations;
+mod store;
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    io::{Read as _, Write as _},
-    net::TcpStream,
-    path::{Path, PathBuf},
-    time::{Duration, Instant},
+use std::path::PathBuf;
+
+use anyhow::ensure;
+
+use crate::{
+    cluster::Cluster,
+    netns,
+    pass_list::{self, Coverage, Results},
+    paths,
+    setup::{self, Unavailable},
 };
-
-use anyhow::{Context as _, bail};
-
-use crate::{cluster::Cluster, ledger, paths, run::command, setup};
-
-/// More than this many lost at once is no accident of the record.
-const MOST_AGAIN: usize = 40;
 
 /// What to replay.
 #[derive(clap::Args, Default)]
 pub(crate) struct Options {
-    /// Writes what is new into the ledgers.
+    /// Add newly passing cases to the pass lists.
     #[arg(long)]
     update: bool,
-    /// Only these groups of exchanges, by the start of their file names (`01`, `03-verbs`).
+    /// Replay only these groups of exchanges or situations, by file name prefix (`01`, `03-verbs`, `job`).
     #[arg(long, value_delimiter = ',')]
     groups: Vec<String>,
-    /// Only these records.
+    /// Replay only this kind of recording [default: all except situations].
     #[arg(long)]
-    only: Option<What>,
-    /// Prints the first differences of each group.
-    #[arg(long, default_value_t = 0)]
+    only: Option<Kind>,
+    /// Replay only the cases whose name matches this regular expression.
+    #[arg(long, value_name = "REGEX", requires = "only")]
+    filter: Option<String>,
+    /// Number of situations to run concurrently [default: 4].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    jobs: Option<u8>,
+    /// Print the differences of the first N failing cases in each group.
+    #[arg(long, value_name = "N", default_value_t = 0)]
     fail: usize,
-    /// Writes every difference of the exchanges there, as JSON lines.
-    #[arg(long)]
+    /// Write the differences of the exchanges or situations to this file, as JSON lines.
+    #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
 }
 
-/// Which of the records.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum What {
-    /// Pairs of JSON and protobuf; they need no server.
+enum Kind {
+    /// Upstream's JSON and protobuf fixtures ($TRIREME_GOLDEN).
     Protobuf,
-    /// What an API server tells about itself.
+    /// Upstream's discovery, OpenAPI, version and health documents ($TRIREME_GOLDEN).
     Documents,
-    /// Requests to an API server and their answers.
+    /// Requests to kube-apiserver and its responses.
     Exchanges,
-    /// Exchanges with etcd.
+    /// Requests to etcd and its responses.
     Store,
+    /// Scenarios for the controllers and the scheduler, with simulated kubelets.
+    Situations,
 }
 
-/// A cluster of these parts alone.
-fn start(only: &str, members: u8) -> anyhow::Result<Cluster> {
-    Cluster::up(["--only", only, "--store-members", &members.to_string()])
+const UPSTREAM: [Kind; 2] = [Kind::Protobuf, Kind::Documents];
+const RECORDED: [Kind; 2] = [Kind::Exchanges, Kind::Store];
+
+impl Options {
+    fn validate(&self) -> anyhow::Result<()> {
+        ensure!(self.jobs.is_none() || self.only == Some(Kind::Situations), "--jobs requires --only situations");
+        ensure!(self.filter.is_none() || self.only != Some(Kind::Protobuf), "--filter does not apply to protobuf");
+        Ok(())
+    }
+
+    /// Checks results against the pass list with this name.
+    fn check(&self, name: &str, results: &Results) -> anyhow::Result<()> {
+        let complete = self.filter.is_none() && self.groups.is_empty();
+        let coverage = if complete { Coverage::Complete } else { Coverage::Partial };
+        pass_list::check(&directory().join(format!("{name}.ledger")), results, coverage, self.update)
+    }
 }
 
-/// Installs what is missing, and replays as [`replay`] does.
-///
-/// # Errors
-/// Those of [`replay`]; something cannot be installed.
+/// `cargo xtask golden`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    setup::run()?;
-    replay(options)
-}
-
-/// Replays, prints matched/total a group, and checks the ledgers.
-///
-/// # Errors
-/// No records where they should be, something that does not start, or a ledger that shrank.
-pub(crate) fn replay(options: &Options) -> anyhow::Result<()> {
-    let Some(records) = paths::golden() else {
-        bail!("no golden records: set TRIREME_GOLDEN to their folder (by default ../shared/golden)");
-    };
-    let wanted = |what| options.only.is_none_or(|only| only == what);
-    if wanted(What::Protobuf) {
-        protobuf::replay(&records, options)?;
+    options.validate()?;
+    prepare()?;
+    if let Some(kind) = options.only {
+        return replay_all(&[kind], options);
     }
-    if wanted(What::Documents) {
-        // Of a server to which nobody has added kinds.
-        documents::replay(&records, &start("store,apiserver", 1)?, options)?;
-    }
-    if wanted(What::Exchanges) {
-        exchanges(&records, options)?;
-    }
-    if wanted(What::Store) {
-        for members in [1, 3] {
-            store(&records, options, members)?;
+    match upstream_files() {
+        Ok(_) => replay_all(&[UPSTREAM, RECORDED].concat(), options),
+        Err(error) if error.is::<Unavailable>() => {
+            let result = replay_all(&RECORDED, options);
+            println!("golden: skipped protobuf and documents: {error}");
+            result
         }
+        Err(error) => Err(error),
     }
-    Ok(())
 }
 
-fn exchanges(records: &Path, options: &Options) -> anyhow::Result<()> {
-    let files = files(&records.join("exchanges"), "jsonl", &options.groups)?;
-    let part = start("store,apiserver", 1)?;
-    let passed = part.folder().join("passed");
-    let replay = |only: Option<&str>| {
-        let mut replay = command(paths::tool("python3"));
-        replay.arg(records.join("golden.py")).arg("replay").arg("--kubeconfig").arg(part.kubeconfig());
-        replay.arg("--passed").arg(&passed).args(["--fail", &options.fail.to_string()]);
-        if let Some(only) = only {
-            replay.args(["--only", only]);
-        } else if let Some(report) = &options.report {
-            replay.arg("--report").arg(report);
-        }
-        // Its exit code says whether everything matched; the ledger says whether enough did.
-        replay.args(&files).status().context("golden.py")?;
-        lines(&passed)
-    };
-    let matched = again("exchanges", replay(None)?, Some(&ids(&files)?), |lost| replay(Some(lost)))?;
-    check("exchanges", &matched, options)
+/// Installs what the replay programs need.
+pub(crate) fn prepare() -> anyhow::Result<()> {
+    netns::prepare()?;
+    setup::python()
 }
 
-fn store(records: &Path, options: &Options, members: u8) -> anyhow::Result<()> {
-    let part = start("store", members)?;
-    let pki = part.state().join("pki");
-    let endpoint = leader(&part.state(), members)?;
-    let passed = part.folder().join("passed");
-    let replay = |only: Option<&str>| {
-        let mut replay = command(paths::tool("python3"));
-        replay.arg(records.join("store/store.py")).arg("replay").arg("--endpoint").arg(&endpoint);
-        replay.arg("--ca").arg(pki.join("store-ca.crt")).arg("--cert").arg(pki.join("operator.crt"));
-        replay.arg("--key").arg(pki.join("operator.key")).arg("--passed").arg(&passed);
-        if let Some(only) = only {
-            replay.args(["--only", only]);
-        }
-        replay.arg(records.join("store/cases")).status().context("store.py")?;
-        lines(&passed)
-    };
-    let name = format!("store-{members}");
-    let matched = again(&name, replay(None)?, None, |lost| replay(Some(lost)))?;
-    check(&name, &matched, options)
+/// Replays the exchanges and the store cases.
+pub(crate) fn replay_recorded() -> anyhow::Result<()> {
+    replay_all(&RECORDED, &Options { fail: 3, ..Options::default() })
 }
 
-/// What of the ledger did not match is replayed once more, alone: the record itself differs in one of a thousand from
-/// run to run. A rule that broke fails again.
-fn again(
-    name: &str,
-    mut matched: BTreeSet<String>,
-    replayed: Option<&BTreeSet<String>>,
-    replay: impl FnOnce(&str) -> anyhow::Result<BTreeSet<String>>,
-) -> anyhow::Result<BTreeSet<String>> {
-    let known = ledger::read(&ledger_file(name))?;
-    // What was left out this time is neither lost nor found.
-    matched.extend(known.iter().filter(|id| replayed.is_some_and(|r| !r.contains(*id))).cloned());
-    let lost: Vec<String> = known.difference(&matched).map(|id| ledger::escaped(id)).collect();
-    if !lost.is_empty() && lost.len() <= MOST_AGAIN {
-        matched.extend(replay(&format!("^({})$", lost.join("|")))?);
+/// Compares Trireme with upstream's protobuf fixtures and API documents.
+pub(crate) fn replay_upstream() -> anyhow::Result<()> {
+    replay_all(&UPSTREAM, &Options::default())
+}
+
+/// The directory with upstream's files, or [`Unavailable`] if none is configured.
+pub(crate) fn upstream_files() -> anyhow::Result<PathBuf> {
+    let unset = || Unavailable("TRIREME_GOLDEN is not set (see docs/testing.md)".to_owned());
+    let directory = paths::upstream_files().ok_or_else(unset)?;
+    for path in ["protobuf", "documents"].map(|name| directory.join(name)) {
+        ensure!(path.is_dir(), "TRIREME_GOLDEN: {} is not a directory", path.display());
     }
-    Ok(matched)
+    Ok(directory)
 }
 
-fn ledger_file(name: &str) -> PathBuf {
-    paths::root().join("tests/golden").join(format!("{name}.ledger"))
+fn replay_all(kinds: &[Kind], options: &Options) -> anyhow::Result<()> {
+    crate::run::all(kinds.iter().map(|kind| match kind {
+        Kind::Protobuf => protobuf::replay(&upstream_files()?, options),
+        Kind::Documents => netns::isolated(|| documents::replay(&upstream_files()?, options)),
+        Kind::Exchanges => netns::isolated(|| exchanges(options)),
+        Kind::Store => crate::run::all([1, 3].map(|members| netns::isolated(|| store::replay(members, options)))),
+        Kind::Situations => netns::isolated(|| situations::replay(options)),
+    }))
 }
 
-/// The client address of the member that leads, by its own metrics.
-fn leader(state: &Path, members: u8) -> anyhow::Result<String> {
-    let file = state.join("ports.json");
-    let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-    let ports: serde_json::Value = serde_json::from_str(&text)?;
-    let port = |name: &str| ports[name].as_u64().with_context(|| format!("ports.json names no {name}"));
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while Instant::now() < deadline {
-        for n in 1..=members {
-            let name = if n == 1 { "store".to_owned() } else { format!("store-{n}") };
-            if leads(port(&format!("{name}-health"))?) {
-                return Ok(format!("127.0.0.1:{}", port(&name)?));
-            }
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    bail!("no store member leads")
+fn exchanges(options: &Options) -> anyhow::Result<()> {
+    let mut command = replay::of_groups("exchanges", options)?;
+    let cluster = api_server()?;
+    options.check("exchanges", &replay::results(command.arg("--kubeconfig").arg(cluster.kubeconfig()))?)
 }
 
-fn leads(health_port: u64) -> bool {
-    let metrics = || -> std::io::Result<String> {
-        let mut stream = TcpStream::connect(format!("127.0.0.1:{health_port}"))?;
-        stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text)?;
-        Ok(text)
-    };
-    metrics().is_ok_and(|m| m.lines().any(|l| l.starts_with("etcd_server_is_leader") && l.ends_with(" 1")))
+/// An API server and its store. The exchanges and documents were recorded without controllers.
+fn api_server() -> anyhow::Result<Cluster> {
+    Cluster::up(["--only=store,apiserver", "--store-members=1"])
 }
 
-fn check(name: &str, matched: &BTreeSet<String>, options: &Options) -> anyhow::Result<()> {
-    ledger::check(&ledger_file(name), matched, options.update)
-}
-
-/// The ids of the cases in these files.
-fn ids(files: &[PathBuf]) -> anyhow::Result<BTreeSet<String>> {
-    let mut ids = BTreeSet::new();
-    for file in files {
-        for line in fs::read_to_string(file).with_context(|| file.display().to_string())?.lines() {
-            let case: serde_json::Value = serde_json::from_str(line).with_context(|| file.display().to_string())?;
-            ids.extend(case["id"].as_str().map(str::to_owned));
-        }
-    }
-    Ok(ids)
-}
-
-fn lines(file: &Path) -> anyhow::Result<BTreeSet<String>> {
-    let text = fs::read_to_string(file).with_context(|| file.display().to_string())?;
-    Ok(text.lines().map(str::to_owned).collect())
-}
-
-fn files(folder: &Path, extension: &str, groups: &[String]) -> anyhow::Result<Vec<PathBuf>> {
-    let mut files: Vec<PathBuf> = fs::read_dir(folder)
-        .with_context(|| folder.display().to_string())?
-        .filter_map(|entry| entry.ok().map(|e| e.path()))
-        .filter(|path| path.extension().is_some_and(|e| e == extension))
-        .filter(|path| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            groups.is_empty() || groups.iter().any(|g| name.starts_with(g.as_str()))
-        })
-        .collect();
-    files.sort();
-    if files.is_empty() {
-        bail!("no records in {} for {}", folder.display(), groups.join(","));
-    }
-    Ok(files)
+fn directory() -> PathBuf {
+    paths::root().join("tests/golden")
 }

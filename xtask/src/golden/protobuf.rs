@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use super::{Options, check};
+use super::{Options, directory};
 use crate::{
     build,
+    pass_list::{self, Coverage},
     run::{cargo, command, output, run as execute},
 };
 
@@ -14,6 +15,7 @@ pub(super) fn replay(records: &Path, options: &Options) -> anyhow::Result<()> {
     execute(cargo().args(["build", "--quiet", "--locked", "--workspace", "--example", "pairs"]))?;
     let pairs = build::TESTED.folder().join("examples/pairs");
     let matched = output(command(pairs).arg(records.join("protobuf")))?;
-    let matched = matched.lines().map(str::to_owned).collect();
-    check("protobuf", &matched, options)
+    let matched = matched.lines().map(|name| (name.to_owned(), true)).collect();
+    // It prints only the matches, and always compares every fixture.
+    pass_list::check(&directory().join("protobuf.ledger"), &matched, Coverage::Complete, options.update)
 }

@@ -1,0 +1,93 @@
+//! What each part of a cluster needs from the host. Requirements are files, never package names: Docker CE, for one,
+//! provides containerd and runc under another package name.
+
+use std::path::Path;
+
+use crate::{host, run::command};
+
+/// Binaries that tests run, with their Debian packages.
+pub(crate) const TESTS: &[(&str, &str)] = &[("curl", "curl"), ("iptables", "iptables"), ("kill", "procps")];
+
+/// Binaries that the Compose tests run, with their Debian packages.
+pub(super) const DOCKER: &[(&str, &str)] =
+    &[("dockerd", "docker.io"), ("docker-init", "docker.io"), ("debootstrap", "debootstrap"), ("strip", "binutils")];
+
+/// The parts of `trireme up --only` that run on a node.
+pub(crate) const NODE_PARTS: &[&str] = &["containerd", "kubelet", "proxy", "network"];
+const RUNTIME_PARTS: &[&str] = &["containerd", "kubelet"];
+
+const BY_PART: &[(&[&str], Requirement<'static>)] = &[
+    (RUNTIME_PARTS, Requirement::binary("containerd", "containerd")),
+    (RUNTIME_PARTS, Requirement::binary("ctr", "containerd")),
+    (RUNTIME_PARTS, Requirement::binary("runc", "runc")),
+    (RUNTIME_PARTS, Requirement::new("CA certificates", "ca-certificates", Probe::AnyFile(CA_BUNDLES)).optional()),
+    (&["kubelet"], Requirement::binary("mount", "mount")),
+    (&["proxy"], Requirement::binary("conntrack", "conntrack")),
+    (&["network"], Requirement::new("CNI plugins", "containernetworking-plugins", Probe::AnyFile(CNI_BRIDGES))),
+    (NODE_PARTS, Requirement::binary("ip", "iproute2")),
+    (NODE_PARTS, Requirement::binary("nft", "nftables")),
+    (NODE_PARTS, Requirement::binary("nsenter", "util-linux")),
+    // Without the bus, API servers watch the store directly.
+    (&["nats"], Requirement::binary("nats-server", "nats-server").optional()),
+];
+const CNI_BRIDGES: &[&str] = &["/usr/lib/cni/bridge", "/usr/libexec/cni/bridge", "/opt/cni/bin/bridge"];
+const CA_BUNDLES: &[&str] =
+    &["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
+
+/// Debian ships Python's `venv` support in a separate package.
+pub(super) const PYTHON: Requirement<'static> =
+    Requirement::new("python3 with venv", "python3-venv", Probe::PythonModule("ensurepip"));
+
+/// Something that must be on the host.
+#[derive(Clone, Copy)]
+pub(crate) struct Requirement<'a> {
+    pub(super) name: &'a str,
+    /// The Debian package that provides it.
+    pub(super) package: &'a str,
+    /// Installed where possible; its absence is not an error.
+    pub(super) optional: bool,
+    probe: Probe,
+}
+
+#[derive(Clone, Copy)]
+enum Probe {
+    Binary,
+    AnyFile(&'static [&'static str]),
+    PythonModule(&'static str),
+}
+
+impl<'a> Requirement<'a> {
+    const fn new(name: &'a str, package: &'a str, probe: Probe) -> Self {
+        Self { name, package, optional: false, probe }
+    }
+
+    pub(super) const fn binary(name: &'a str, package: &'a str) -> Self {
+        Self::new(name, package, Probe::Binary)
+    }
+
+    const fn optional(self) -> Self {
+        Self { optional: true, ..self }
+    }
+
+    pub(super) fn is_met(&self) -> bool {
+        match self.probe {
+            Probe::Binary => host::find(self.name).is_some(),
+            Probe::AnyFile(paths) => paths.iter().any(|path| Path::new(path).exists()),
+            Probe::PythonModule(module) => {
+                let import = command("python3").args(["-c", &format!("import {module}")]).output();
+                import.is_ok_and(|output| output.status.success())
+            }
+        }
+    }
+}
+
+/// The requirements of the parts in `only`, or of all parts if it is empty.
+pub(crate) fn for_parts(only: &[&str]) -> Vec<Requirement<'static>> {
+    let selected = |parts: &[&str]| only.is_empty() || parts.iter().any(|part| only.contains(part));
+    BY_PART.iter().filter(|(parts, _)| selected(parts)).map(|(_, requirement)| *requirement).collect()
+}
+
+/// The requirements of all parts, none of them optional.
+pub(super) fn for_cluster() -> Vec<Requirement<'static>> {
+    BY_PART.iter().map(|(_, requirement)| Requirement { optional: false, ..*requirement }).collect()
+}

@@ -1,0 +1,54 @@
+//! Which Rust tests belong to which suite, as nextest filter expressions.
+
+use std::process::Command;
+
+use crate::{
+    build, docker, netns, paths,
+    run::{cargo, command, run},
+    tools::Tool,
+};
+
+pub(super) const E2E: &str = "package(trireme-tests)";
+pub(super) const DROP_IN: &str = "package(trireme-tests) and test(/^drop_in::/)";
+const COMPOSE: &str = "package(trireme-tests) and binary(compose)";
+/// Crate tests that need root or a system package.
+pub(super) const SYSTEM: &str = "(kind(test) and package(/^trireme-(kubelet|proxy|network|bus)$/)) \
+    or (package(trireme-kubelet) and test(/^volumes::/)) \
+    or (package(trireme-cli) and test(/^(cgroup|host)::/))";
+/// The packages whose ignored tests read `$TRIREME_GOLDEN`.
+pub(super) const UPSTREAM: &str = "package(trireme-kinds) or package(trireme-apiserver)";
+/// The module whose ignored tests need a cgroup v2 mount.
+pub(super) const CGROUP_V2: &str = "package(trireme-cli) and test(/^node::machine::/)";
+
+const RUN: [&str; 6] = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--no-tests=fail"];
+
+/// Installs nextest, and downloads the crates that its `cargo metadata` call reads: tests run without a network.
+pub(super) fn prepare() -> anyhow::Result<()> {
+    netns::prepare()?;
+    Tool::NEXTEST.ensure()?;
+    run(cargo().args(["fetch", "--quiet", "--locked"]))
+}
+
+/// A command that runs the tests matching `filter`.
+pub(super) fn select(filter: &str) -> Command {
+    let mut nextest = command(paths::tool("cargo-nextest"));
+    nextest.args(RUN).args(["-E", filter]).env("TRIREME_BIN", build::TESTED.folder());
+    // Tests run in their package's directory, so the path must be absolute.
+    nextest.envs(paths::upstream_files().map(|directory| ("TRIREME_GOLDEN", directory)));
+    nextest
+}
+
+/// A command that runs the `#[ignore]`d tests matching `filter`.
+pub(super) fn select_ignored(filter: &str) -> Command {
+    let mut nextest = select(filter);
+    nextest.args(["--run-ignored", "only"]);
+    nextest
+}
+
+/// Runs the Compose tests against a private Docker Engine, which has its own network namespace.
+pub(super) fn compose(arguments: &[String]) -> anyhow::Result<()> {
+    let engine = docker::with_images()?;
+    let mut nextest = engine.command(paths::tool("cargo-nextest"));
+    nextest.args(RUN).args(["--ignore-default-filter", "-E", COMPOSE]).env("TRIREME_BIN", build::TESTED.folder());
+    run(nextest.args(arguments))
+}

@@ -1,0 +1,121 @@
+//! The test suites: their prerequisites and commands.
+
+use std::{path::Path, process::Command};
+
+use clap::ValueEnum;
+
+use super::nextest;
+use crate::{
+    conformance, golden, host, lint, netns, paths,
+    run::{self, command, run},
+    setup::{self, require, requirements},
+    tools::{self, Tool},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Suite {
+    /// rustfmt, clippy, unused dependencies and licenses.
+    Lint,
+    /// ruff and mypy.
+    Python,
+    /// actionlint.
+    Workflows,
+    /// Unit and integration tests that need no privileges.
+    Unit,
+    /// Tests against containerd, nftables, mounts and NATS (root).
+    System,
+    /// Tests that need a cgroup v2 mount (root).
+    CgroupV2,
+    /// Comparisons with upstream's protobuf fixtures and API documents ($TRIREME_GOLDEN).
+    Upstream,
+    /// Tests of docker-compose.yml (root, Go).
+    Compose,
+    /// End-to-end tests (root, Go).
+    E2e,
+    /// Replay of recorded kube-apiserver and etcd responses.
+    Golden,
+    /// The Kubernetes conformance tests that need no node (Go).
+    Conformance,
+}
+
+impl Suite {
+    /// The suites that need no build.
+    pub(super) const LINTS: [Self; 3] = [Self::Lint, Self::Python, Self::Workflows];
+    pub(super) const QUICK: [Self; 4] = [Self::Lint, Self::Python, Self::Unit, Self::Golden];
+
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// Installs the prerequisites, or fails with [`setup::Unavailable`].
+    pub(super) fn prepare(self) -> anyhow::Result<()> {
+        if matches!(self, Self::System | Self::CgroupV2 | Self::Compose | Self::E2e) {
+            require(host::is_root(), "needs root")?;
+        }
+        match self {
+            Self::Lint => Tool::DENY.ensure(),
+            Self::Python => setup::python(),
+            Self::Workflows => Tool::ACTIONLINT.ensure(),
+            Self::Unit => {
+                setup::programs(&[("kill", "procps")])?;
+                nextest::prepare()
+            }
+            Self::System => {
+                setup::run()?;
+                setup::programs(requirements::TESTS)?;
+                nextest::prepare()
+            }
+            Self::CgroupV2 => {
+                let mounts = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
+                let mounted = mounts.iter().any(|mount| Path::new(mount).join("cgroup.controllers").exists());
+                require(mounted, "needs a cgroup v2 mount (unified or hybrid)")?;
+                nextest::prepare()
+            }
+            Self::Upstream => {
+                golden::upstream_files()?;
+                golden::prepare()?;
+                nextest::prepare()
+            }
+            Self::Compose => {
+                tools::require_go("the stand-in images")?;
+                Self::System.prepare()?;
+                Tool::KUBECTL.ensure()?;
+                setup::docker()
+            }
+            Self::E2e => {
+                cache_go_clients()?;
+                setup::with_clients()?;
+                nextest::prepare()
+            }
+            Self::Golden => golden::prepare(),
+            Self::Conformance => conformance::prepare_quick(),
+        }
+    }
+
+    pub(super) fn run(self) -> anyhow::Result<()> {
+        let isolated = |mut tests: Command| netns::isolated(|| run(&mut tests));
+        match self {
+            Self::Lint => lint::rust(),
+            Self::Python => lint::python(),
+            Self::Workflows => lint::workflows(),
+            Self::Unit => isolated(nextest::select(&format!("not ({} or {})", nextest::E2E, nextest::SYSTEM))),
+            Self::System => isolated(nextest::select(nextest::SYSTEM)),
+            Self::CgroupV2 => isolated(nextest::select_ignored(nextest::CGROUP_V2)),
+            Self::Upstream => {
+                run::all([isolated(nextest::select_ignored(nextest::UPSTREAM)), golden::replay_upstream()])
+            }
+            Self::Compose => nextest::compose(&[]),
+            Self::E2e => isolated(nextest::select(nextest::E2E)),
+            Self::Golden => golden::replay_recorded(),
+            Self::Conformance => conformance::run_quick(),
+        }
+    }
+}
+
+/// Fills Go's caches, so that the end-to-end tests can link `tests/clients/go` quickly and without a network.
+fn cache_go_clients() -> anyhow::Result<()> {
+    tools::require_go("the client-go tests")?;
+    let mut go = command("nice");
+    go.args(["-n", "10", "go", "build", "-trimpath", "-o", "/dev/null", "."]).env("CGO_ENABLED", "0");
+    run(go.current_dir(paths::root().join("tests/clients/go")))
+}

@@ -1,0 +1,141 @@
+//! Tools that are taken from PATH if their version fits, and otherwise built from their maintainers' sources.
+
+use std::{
+    fs,
+    ops::Range,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context as _;
+
+use super::GoProgram;
+use crate::{
+    host, paths,
+    run::{cargo, command, run},
+};
+
+type Version = [u32; 3];
+
+/// A tool and the versions of it that work.
+pub(crate) struct Tool {
+    name: &'static str,
+    version_arguments: &'static [&'static str],
+    accepted: Range<Version>,
+    source: Source,
+}
+
+enum Source {
+    Go(GoProgram),
+    Crate { version: &'static str },
+}
+
+impl Tool {
+    /// The recorded sessions and the conformance tests depend on the output of this minor version.
+    pub(crate) const KUBECTL: Self = Self {
+        name: "kubectl",
+        version_arguments: &["version", "--client"],
+        accepted: [1, 37, 0]..[1, 38, 0],
+        source: Source::Go(GoProgram::of_kubernetes("kubectl", "k8s.io/kubernetes/cmd/kubectl")),
+    };
+    pub(crate) const HELM: Self = Self {
+        name: "helm",
+        version_arguments: &["version", "--short"],
+        accepted: [4, 2, 0]..[5, 0, 0],
+        source: Source::Go(GoProgram::new("helm", "v4.3.1", "helm.sh/helm/v4/cmd/helm")),
+    };
+    pub(crate) const ACTIONLINT: Self = Self {
+        name: "actionlint",
+        version_arguments: &["-version"],
+        accepted: [1, 7, 7]..[2, 0, 0],
+        source: Source::Go(GoProgram::new("actionlint", "v1.7.12", "github.com/rhysd/actionlint/cmd/actionlint")),
+    };
+    pub(crate) const NEXTEST: Self = Self {
+        name: "cargo-nextest",
+        version_arguments: &["--version"],
+        accepted: [0, 9, 100]..[0, 10, 0],
+        source: Source::Crate { version: "0.9.132" },
+    };
+    pub(crate) const DENY: Self = Self {
+        name: "cargo-deny",
+        version_arguments: &["--version"],
+        accepted: [0, 19, 0]..[1, 0, 0],
+        source: Source::Crate { version: "0.19.0" },
+    };
+
+    /// Finds or builds the tool and links it at [`paths::tool`], where xtask and the tests look for it.
+    pub(crate) fn ensure(&self) -> anyhow::Result<()> {
+        let link = paths::tool(self.name);
+        let binary = match host::find_all(self.name).find(|binary| self.fits(binary)) {
+            Some(binary) => binary,
+            None if self.fits(&link) => return Ok(()),
+            None => self.build()?,
+        };
+        // The binary in PATH may itself be a link to ours.
+        if link.canonicalize().ok() == Some(binary.canonicalize()?) {
+            return Ok(());
+        }
+        fs::create_dir_all(paths::tools()).with_context(|| paths::tools().display().to_string())?;
+        let new = link.with_extension(std::process::id().to_string());
+        symlink(binary, &new).and_then(|()| fs::rename(&new, &link)).with_context(|| link.display().to_string())
+    }
+
+    fn fits(&self, binary: &Path) -> bool {
+        let output = command(binary).args(self.version_arguments).output();
+        output.is_ok_and(|output| self.accepts(&String::from_utf8_lossy(&output.stdout)))
+    }
+
+    fn accepts(&self, version_output: &str) -> bool {
+        first_version(version_output).is_some_and(|version| self.accepted.contains(&version))
+    }
+
+    fn build(&self) -> anyhow::Result<PathBuf> {
+        match &self.source {
+            Source::Go(program) => program.ensure().map(|()| program.path()),
+            Source::Crate { version } => cargo_install(self.name, version),
+        }
+    }
+}
+
+/// Builds a crate's binary into the cache, once per version, and returns its path.
+pub(crate) fn cargo_install(name: &str, version: &str) -> anyhow::Result<PathBuf> {
+    let root = paths::cache().join("tools").join(format!("{name}-{version}"));
+    let binary = root.join("bin").join(name);
+    if !binary.exists() {
+        println!("setup: building {name} {version} into {}; this takes a few minutes", root.display());
+        let mut install = cargo();
+        install.args(["install", name, "--locked", "--debug", "--version", version, "--root"]).arg(root);
+        run(install.env_remove("CARGO_TARGET_DIR"))?;
+    }
+    Ok(binary)
+}
+
+/// The first `MAJOR.MINOR[.PATCH]` in the text.
+fn first_version(text: &str) -> Option<Version> {
+    text.split(|c: char| !c.is_ascii_digit() && c != '.').find_map(|word| {
+        let mut numbers = word.split('.').map_while(|number| number.parse().ok());
+        Some([numbers.next()?, numbers.next()?, numbers.next().unwrap_or(0)])
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Tool;
+
+    #[test]
+    fn versions_are_checked() {
+        for (tool, output, fits) in [
+            (Tool::KUBECTL, "Client Version: v1.37.1\nKustomize Version: v5.8.1\n", true),
+            (Tool::KUBECTL, "Client Version: v1.32.4-dispatcher\n", false),
+            (Tool::KUBECTL, "Client Version: v1.38.0\n", false),
+            (Tool::HELM, "v4.2.0+g3e5ed4b\n", true),
+            (Tool::HELM, "v4.3\n", true),
+            (Tool::HELM, "v3.19.0+g3d8990f\n", false),
+            (Tool::NEXTEST, "cargo-nextest 0.9.132\nhost: x86_64-unknown-linux-gnu\n", true),
+            (Tool::NEXTEST, "cargo-nextest 0.9.72\n", false),
+            (Tool::DENY, "", false),
+        ] {
+            assert_eq!(tool.accepts(output), fits, "{output}");
+        }
+    }
+}
