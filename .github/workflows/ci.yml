@@ -1,0 +1,55 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  # The `upstream` suite is not run here: its files are not in the repository (see docs/testing.md).
+  test:
+    name: ${{ matrix.name }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { name: lint, suites: "lint,python,workflows" }
+          - { name: unprivileged, suites: "unit,golden,conformance" }
+          - { name: nodes, suites: "system,cgroup-v2,e2e", root: true }
+          - { name: compose, suites: compose, root: true }
+    env:
+      CARGO_INCREMENTAL: "0"
+      SUITES: ${{ matrix.suites }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
+      - run: rustup toolchain install
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.name }}
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/trireme/tools
+            ~/.cache/trireme/conformance/bin
+          key: tools-${{ matrix.name }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/src/tools/*', 'tests/conformance/*.sh') }}
+      - name: Test
+        if: ${{ !matrix.root }}
+        run: cargo xtask test --no-skips --only "$SUITES"
+      - name: Test as root
+        if: matrix.root
+        run: |
+          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask test --no-skips --only "$SUITES"
+          sudo chown -R "$USER" target ~/.cargo ~/.cache/trireme/tools
