@@ -33,12 +33,14 @@ pub(crate) fn answer(facts: &Facts, scaler: &Object) -> Option<Answer> {
                 format!("kubectl scale {} {} --replicas=1{n}", quoted(&kind.to_lowercase()), quoted(name)),
             )
         }
-        "FailedGetScale" if says("not found") => (Component::Client, format!("is there a {kind} named {name}?")),
+        "FailedGetScale" if says("not found") => (Component::Client, format!("check that {kind} {name} exists")),
         _ if says("missing request for") => {
-            (Component::Client, format!("have every container of {kind} {name} request what is measured"))
+            (Component::Client, format!("set a request for the measured resource on every container of {kind} {name}"))
         }
-        _ if measures => (Component::Controllers, "does a metrics server run? kubectl get apiservices".to_owned()),
-        _ => (Component::Controllers, "the log of the controllers".to_owned()),
+        _ if measures => {
+            (Component::Controllers, "check that a metrics server is running: kubectl get apiservices".to_owned())
+        }
+        _ => (Component::Controllers, "check the controller logs".to_owned()),
     };
     let sentence = format!("{scaler} does not scale: {}", bad.message);
     Some(Answer::new(component, bad.reason, sentence).condition(scaler, &bad).next(next))

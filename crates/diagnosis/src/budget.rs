@@ -12,12 +12,13 @@ use crate::{pod, workload};
 /// Why a budget lets no Pod go.
 pub(crate) fn answer(facts: &Facts, budget: &Object) -> Option<Answer> {
     if is_unseen(budget) {
-        let answer = workload::controllers(facts, budget, "has not counted its Pods yet, so it lets none go");
+        let answer = workload::controllers(facts, budget, "has not counted its Pods yet, so it allows no evictions");
         return Some(answer.field(budget, "status.observedGeneration", "behind metadata.generation"));
     }
     let refuses = budget.condition("DisruptionAllowed").filter(|condition| condition.status != "True")?;
     if refuses.reason == "SyncFailed" {
-        let sentence = format!("The controllers cannot tell how many Pods {budget} lets go: {}", refuses.message);
+        let sentence =
+            format!("The controllers cannot compute the allowed disruptions of {budget}: {}", refuses.message);
         return Some(Answer::new(Component::Controllers, "SyncFailed", sentence).condition(budget, &refuses));
     }
     let ended = |pod: &Object| matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
@@ -29,10 +30,10 @@ pub(crate) fn answer(facts: &Facts, budget: &Object) -> Option<Answer> {
     }
     let sentence = match budget.number("/status/expectedPods") {
         Some(0) => format!("{budget} covers no Pod."),
-        _ => format!("{budget} lets no Pod go: {}.", count(budget)),
+        _ => format!("{budget} allows no evictions: {}.", count(budget)),
     };
     let answer = Answer::new(Component::Client, "InsufficientPods", sentence).condition(budget, &refuses);
-    Some(answer.next("run one Pod more than the budget asks for, or ask for less"))
+    Some(answer.next("add a replica or relax the budget"))
 }
 
 /// A node that is well takes no new Pods, and may wait for its own to go.
@@ -44,16 +45,16 @@ pub(crate) fn cordoned(facts: &Facts, node: &Object) -> Option<Answer> {
         Some((budget, pod)) => {
             let n = crate::words::flag(budget.namespace());
             let sentence = format!(
-                "{node} is well, but cordoned: it takes no new Pods. Draining it waits for {budget}, which does not let \
-                 {pod} go: {}.",
+                "{node} is healthy but cordoned: it accepts no new Pods. Draining it waits for {budget}, which protects \
+                 {pod}: {}.",
                 count(budget)
             );
             let answer = Answer::new(Component::Client, "DisruptionBudget", sentence);
             let answer = answer.field(budget, "status.disruptionsAllowed", "0");
-            answer.next(format!("why it lets none go: trireme why {}{n}", quoted(&format!("pdb/{}", budget.name()))))
+            answer.next(format!("inspect the budget: trireme why {}{n}", quoted(&format!("pdb/{}", budget.name()))))
         }
         None => {
-            let sentence = format!("{node} is well, but cordoned: it takes no new Pods.");
+            let sentence = format!("{node} is healthy but cordoned: it accepts no new Pods.");
             Answer::new(Component::Client, "NodeUnschedulable", sentence)
         }
     };
@@ -83,7 +84,7 @@ fn is_unseen(budget: &Object) -> bool {
 /// `it needs 1 healthy, and has 1`.
 fn count(budget: &Object) -> String {
     if is_unseen(budget) {
-        return "nobody has counted its Pods yet".to_owned();
+        return "its Pods have not been counted yet".to_owned();
     }
     let number = |field: &str| budget.number(&format!("/status/{field}")).unwrap_or_default();
     format!("it needs {} healthy, and has {}", number("desiredHealthy"), number("currentHealthy"))

@@ -22,45 +22,40 @@ fn judge(facts: &Facts, call: &Call) -> Option<Answer> {
             (answer.next("kubectl config view"), why)
         }
         Outcome::NoSuchHost(why) => {
-            let sentence = "The server that the kubeconfig names has no address: its name does not resolve.";
+            let sentence = "The host name of the kubeconfig's server does not resolve.";
             (
                 Answer::new(Component::Client, "NoSuchHost", sentence)
-                    .next("kubectl config view --minify: is its server right?"),
+                    .next("check the server address: kubectl config view --minify"),
                 why,
             )
         }
         Outcome::Stranger(why) => {
-            let sentence = "What answers at the kubeconfig's server is no Kubernetes API server.";
+            let sentence = "The kubeconfig's server is not a Kubernetes API server.";
             (
                 Answer::new(Component::Client, "NotAnApiServer", sentence)
-                    .next("kubectl config view --minify: is its server right?"),
+                    .next("check the server address: kubectl config view --minify"),
                 why,
             )
         }
         Outcome::NoConnection(why) => {
-            let sentence = "Nobody takes connections where the kubeconfig says that the API server is.";
+            let sentence = "Cannot connect to the API server.";
             let answer = Answer::new(Component::Apiserver, "Unreachable", sentence);
-            (answer.next("is the API server running, and is the kubeconfig's server its address, with https://?"), why)
+            (answer.next("check that the API server is running and that the kubeconfig has its https:// address"), why)
         }
         Outcome::Silence(why) => {
             // It may be silent because its store is.
-            let silent = Answer::new(
-                Component::Apiserver,
-                "Timeout",
-                "The API server takes the connection but does not answer.",
-            );
+            let silent = Answer::new(Component::Apiserver, "Timeout", "The API server did not respond in time.");
             (store::answer(facts).unwrap_or(silent), why)
         }
         Outcome::Distrust(why) => {
-            let sentence = "The kubeconfig's authority did not sign the certificate that the API server shows.";
+            let sentence = "The API server's certificate is not signed by the kubeconfig's CA.";
             let answer = Answer::new(Component::Authentication, "UnknownAuthority", sentence);
-            (answer.next("take a kubeconfig of this cluster: its certificate-authority is another one's"), why)
+            (answer.next("use this cluster's kubeconfig; the certificate-authority belongs to another cluster"), why)
         }
         Outcome::Misnamed(why) => {
-            let sentence =
-                "The API server's certificate is not for the name or address that the kubeconfig calls it by.";
+            let sentence = "The API server's certificate is not valid for the host in the kubeconfig.";
             let answer = Answer::new(Component::Client, "CertificateNameMismatch", sentence);
-            (answer.next("name the server as its certificate does, or set the cluster's tls-server-name"), why)
+            (answer.next("use a host that the certificate lists, or set the cluster's tls-server-name"), why)
         }
         Outcome::Outdated(why) => {
             let sentence = "The API server's certificate has expired, by this machine's clock.";
@@ -70,7 +65,7 @@ fn judge(facts: &Facts, call: &Call) -> Option<Answer> {
         Outcome::Premature(why) => {
             let sentence = "The API server's certificate is not valid yet, by this machine's clock.";
             let answer = Answer::new(Component::Client, "CertificateNotYetValid", sentence);
-            (answer.next("date: is the clock right, here and where the certificate was made?"), why)
+            (answer.next("check the clocks of this machine and of the certificate's issuer"), why)
         }
     };
     Some(answer.call(call, text.as_str()))
@@ -83,10 +78,8 @@ fn refused(facts: &Facts, call: &Call, status: &Status) -> Option<Answer> {
     match status.code {
         401 => Some(unauthorized(facts)),
         404 if !trying => None,
-        404 => Some(Answer::new(Component::Client, "NotFound", format!("{what} cannot be made: {words}."))),
-        409 => {
-            Some(Answer::new(Component::Client, "Conflict", format!("{what} was changed by somebody else: {words}")))
-        }
+        404 => Some(Answer::new(Component::Client, "NotFound", format!("{what} cannot be created: {words}."))),
+        409 => Some(Answer::new(Component::Client, "Conflict", format!("{what} was modified concurrently: {words}"))),
         // Webhooks and policies choose the code that they refuse with.
         400 | 422 => {
             let admission = refusal::answer(&what, words).filter(|answer| answer.component == Component::Admission);
@@ -94,7 +87,7 @@ fn refused(facts: &Facts, call: &Call, status: &Status) -> Option<Answer> {
         }
         403 => refusal::answer(&what, words),
         429 if store::answer(facts).is_none() => {
-            let sentence = format!("The API server has too much to do and put the request off: {words}");
+            let sentence = format!("The API server is overloaded and throttled the request: {words}");
             Some(Answer::new(Component::Apiserver, "TooManyRequests", sentence))
         }
         _ => {
@@ -117,8 +110,8 @@ fn unauthorized(facts: &Facts) -> Answer {
             Answer::new(Component::Authentication, "Expired", sentence).since(Some(*at)).next(renew)
         }
         None => {
-            let sentence = "The API server does not know the caller: the token or certificate is another cluster's, or was \
-                            taken back.";
+            let sentence = "The API server rejected the token or certificate: it belongs to another cluster or was \
+                            revoked.";
             Answer::new(Component::Authentication, "Unauthorized", sentence).next(renew)
         }
     }
@@ -132,7 +125,7 @@ fn invalid(what: &str, status: &Status) -> Answer {
         fields => {
             let said: Vec<String> = causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect();
             let word = if fields.len() == 1 { "field" } else { "fields" };
-            format!("{what} has {} wrong {word}: {}", fields.len(), said.join("; "))
+            format!("{what} has {} invalid {word}: {}", fields.len(), said.join("; "))
         }
     };
     let reason = if status.reason == Reason::Invalid { "Invalid" } else { "BadRequest" };
@@ -145,7 +138,7 @@ pub(crate) fn hidden(facts: &Facts, resource: &str, known: &str) -> Option<Answe
     facts.calls.iter().find_map(|call| {
         let Outcome::Refused(status) = &call.outcome else { return None };
         let answer = refusal::answer(&facts.named(), &status.message).filter(|_| status.message.contains(&about))?;
-        let sentence = format!("{known} Why is not for this caller to see. {}", answer.sentence);
+        let sentence = format!("{known} You lack permission to see the cause. {}", answer.sentence);
         Some(Answer { sentence, ..answer }.call(call, status.message.as_str()))
     })
 }
@@ -166,14 +159,13 @@ pub(crate) fn absent(facts: &Facts) -> Option<Answer> {
         Some(namespace) => {
             answer.next(format!("there is one in namespace {namespace}: use{}", crate::words::flag(namespace)))
         }
-        None => answer
-            .next("was it applied, to this cluster and namespace? `-f FILE` tells what the server would say to it"),
+        None => answer.next("check the cluster and namespace, or test the manifest with `trireme why -f FILE`"),
     };
     Some(answer.call(call, status.message.as_str()))
 }
 
 /// Nothing is there, and nothing was refused: what was tried would be taken.
 pub(crate) fn accepted(facts: &Facts) -> Answer {
-    let sentence = format!("The API server would take {}; it was not applied yet.", facts.named());
+    let sentence = format!("The API server would accept {}; it has not been applied yet.", facts.named());
     Answer::new(Component::None, "Accepted", sentence).next("kubectl apply -f FILE")
 }

@@ -65,12 +65,12 @@ fn pending(facts: &Facts, claim: &Object) -> Answer {
     let asked = claim.text("/spec/resources/requests/storage");
     let (reason, sentence, next) = match &class {
         Class::Unknown(name) => {
-            let words = format!("{claim} waits for a volume of the class {name}, which does not exist.");
+            let words = format!("{claim} is waiting for a volume of the class {name}, which does not exist.");
             ("StorageClassNotFound", words, "kubectl get storageclass: name one of these, or create it".to_owned())
         }
         Class::None => {
             let words = format!("{claim} names no class, and no volume without one fits it ({asked}).");
-            let next = "create a volume that fits, or name a storage class that makes one".to_owned();
+            let next = "create a volume that fits, or use a storage class with a provisioner".to_owned();
             ("FailedBinding", words, next)
         }
         Class::Known(class) if is_late(class) && users(facts, claim).next().is_none() => {
@@ -79,16 +79,18 @@ fn pending(facts: &Facts, claim: &Object) -> Answer {
         }
         Class::Known(class) if class.text("/provisioner") == NOBODY => {
             let class = class.name();
-            let words = format!("{claim} waits for a volume of the class {class}, which people make, and none fits.");
+            let words = format!(
+                "{claim} is waiting for a volume of the class {class}, which is provisioned manually, and none matches."
+            );
             let next = format!("create a PersistentVolume of the class {class} with {asked}, where the Pod can run");
             ("FailedBinding", words, next)
         }
         Class::Known(class) => {
             let provisioner = class.text("/provisioner");
-            let words = format!("{claim} waits for a volume that {provisioner} is to make.");
-            ("ExternalProvisioning", words, format!("does {provisioner} run, and what does its log say?"))
+            let words = format!("{claim} is waiting for {provisioner} to provision a volume.");
+            ("ExternalProvisioning", words, format!("check that {provisioner} is running, and read its logs"))
         }
-        Class::Unseen => ("Pending", format!("{claim} waits for a volume."), String::new()),
+        Class::Unseen => ("Pending", format!("{claim} is waiting for a volume."), String::new()),
     };
     let answer = Answer::new(Component::Volume, reason, format!("{sentence}{}", candidates(facts, claim)));
     let answer = match facts.event(claim, &TOLD) {
@@ -149,7 +151,7 @@ fn candidates(facts: &Facts, claim: &Object) -> String {
     let largest = free.iter().filter_map(|volume| size(volume.text("/spec/capacity/storage"))).max();
     match (largest, size(claim.text("/spec/resources/requests/storage"))) {
         (Some(largest), Some(asked)) if asked > largest => {
-            format!(" It asks for {asked}; the largest volume that is free has {largest}.")
+            format!(" It requests {asked}; the largest available volume has {largest}.")
         }
         _ => String::new(),
     }

@@ -59,7 +59,7 @@ fn awaited(facts: &Facts, object: &Object, finalizer: &str) -> Answer {
     let setter = setter(object, finalizer);
     let (component, whose) = match (known, setter) {
         (Some((component, whose)), _) => (component, whose.to_owned()),
-        (None, Some(manager)) if is_person(manager) => (Component::Client, format!("whoever set it ({manager})")),
+        (None, Some(manager)) if is_person(manager) => (Component::Client, format!("its owner ({manager})")),
         (None, Some(manager)) => (Component::Controllers, manager.to_owned()),
         (None, None) => (owner(finalizer), "the controller that the finalizer is named after".to_owned()),
     };
@@ -69,12 +69,12 @@ fn awaited(facts: &Facts, object: &Object, finalizer: &str) -> Answer {
         String::new()
     };
     let sentence =
-        format!("{object} is being deleted, and stays until {whose} takes the finalizer {finalizer} away{silence}.");
+        format!("{object} is being deleted, and stays until {whose} removes the finalizer {finalizer}{silence}.");
     let answer = Answer::new(component, "Finalizer", sentence).field(object, "metadata.finalizers", finalizer);
     if known.is_some() {
         return answer;
     }
-    let step = "if nobody does that any more, what it stood for is to be tidied up by hand first, then:";
+    let step = "if that controller is gone, clean up its resources manually, then run:";
     answer.next(step).next(removal(object, finalizer))
 }
 
@@ -151,8 +151,10 @@ fn ending(facts: &Facts, pod: &Object) -> Answer {
     let node = facts.find("Node", "", pod.text("/spec/nodeName"));
     let silent = node.and_then(|node| node::silent(facts, node));
     if let Some(silent) = silent {
-        let sentence =
-            format!("{pod} is being deleted, and stays until its node says that it ended. {}", silent.sentence);
+        let sentence = format!(
+            "{pod} is being deleted, and stays until its node confirms that it has terminated. {}",
+            silent.sentence
+        );
         let answer = Answer { sentence, ..silent };
         return answer.next(format!(
             "if that machine is gone for good: kubectl delete node {}",
@@ -162,17 +164,17 @@ fn ending(facts: &Facts, pod: &Object) -> Answer {
     let late = due.is_some_and(|at| facts.age(at) > LATE);
     let word = due.map(time::format).unwrap_or_default();
     if pod.text("/spec/nodeName").is_empty() || !late {
-        let sentence = format!("{pod} is ending; it has until {word}.");
+        let sentence = format!("{pod} is terminating; its grace period ends at {word}.");
         let answer = Answer::new(Component::Workload, "Terminating", sentence).since(due);
         return answer.field(pod, "metadata.deletionTimestamp", word);
     }
-    let sentence = format!("{pod} should have ended at {word}; its kubelet does not get its containers stopped.");
+    let sentence = format!("{pod} should have terminated at {word}; its kubelet cannot stop its containers.");
     let answer = Answer::new(Component::Kubelet, "Terminating", sentence).since(due);
     let answer = match facts.event(pod, &["FailedKillPod", "FailedPreStopHook"]) {
         Some(event) => answer.event(event),
         None => answer.field(pod, "metadata.deletionTimestamp", word),
     };
-    answer.next(format!("the kubelet's log on {}", pod.text("/spec/nodeName")))
+    answer.next(format!("check the kubelet log on {}", pod.text("/spec/nodeName")))
 }
 
 /// Whether controllers are away, which everything that they delete waits for.

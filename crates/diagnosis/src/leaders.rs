@@ -56,14 +56,14 @@ impl Leader {
     /// Since when nobody leads, in words to end a sentence with.
     pub(crate) fn silence(self, facts: &Facts) -> String {
         match self.standing(facts) {
-            Standing::Silent(at) => format!("; its leader gives no sign of life{}", crate::words::since(at)),
+            Standing::Silent(at) => format!("; its leader has not renewed its lease{}", crate::words::since(at)),
             Standing::Alive | Standing::Unknown => String::new(),
         }
     }
 }
 
 /// Kinds that Trireme stores and has no controller for yet.
-const IDLE: [&str; 5] = ["Job", "CronJob", "StatefulSet", "HorizontalPodAutoscaler", "PodDisruptionBudget"];
+const IDLE: [&str; 1] = ["HorizontalPodAutoscaler"];
 
 /// Whether the cluster's controllers are Trireme's alone, which do not know this kind yet.
 pub(crate) fn has_no_controller(facts: &Facts, kind: &str) -> bool {

@@ -90,7 +90,7 @@ fn conditions(object: &Object) -> Option<Answer> {
 
 /// Nothing is wrong.
 fn healthy(facts: &Facts, object: &Object) -> Answer {
-    let answer = Answer::new(Component::None, "Healthy", format!("Nothing holds {object} up{}.", state(object)));
+    let answer = Answer::new(Component::None, "Healthy", format!("Nothing is blocking {object}{}.", state(object)));
     let hint = if object.kind() == "Service" { service::hint(facts, object) } else { None };
     hint.into_iter().fold(answer, Answer::next)
 }

@@ -24,7 +24,7 @@ pub(crate) fn answer(facts: &Facts, namespace: &Object) -> Answer {
         return Answer::new(Component::Controllers, "NamespaceTerminating", sentence).since(deleted);
     }
     let Some(condition) = said.next() else {
-        let sentence = format!("{namespace} is being emptied: what is in it is ending.");
+        let sentence = format!("{namespace} is terminating: its objects are being deleted.");
         return Answer::new(Component::Controllers, "NamespaceTerminating", sentence).since(deleted);
     };
     let component = match condition.kind {
@@ -35,12 +35,12 @@ pub(crate) fn answer(facts: &Facts, namespace: &Object) -> Answer {
         }
         _ => Component::Controllers,
     };
-    let sentence = format!("{namespace} is being deleted, and does not go: {}", condition.message);
+    let sentence = format!("{namespace} is stuck terminating: {}", condition.message);
     let answer = Answer::new(component, condition.reason, sentence).since(deleted).condition(namespace, &condition);
     let rest = CONDITIONS.iter().filter_map(|kind| namespace.condition(kind)).filter(|c| c.status == "True");
     let answer = rest.fold(answer, |answer, condition| answer.condition(namespace, &condition));
     answer.next(format!(
-        "what is named there: kubectl get KIND{} -o yaml, and its metadata.finalizers",
+        "inspect the remaining objects: kubectl get KIND{} -o yaml, and its metadata.finalizers",
         words::flag(namespace.name())
     ))
 }

@@ -53,7 +53,7 @@ pub(crate) fn silent(facts: &Facts, node: &Object) -> Option<Answer> {
         return None;
     }
     let since = renewed.or_else(|| ready.and_then(|ready| ready.since));
-    let sentence = format!("The kubelet of {node} gives no sign of life{}.", crate::words::since(since));
+    let sentence = format!("The kubelet of {node} has not renewed its lease{}.", crate::words::since(since));
     let mut answer = Answer::new(Component::Node, "NodeStatusUnknown", sentence).since(since);
     if let (Some(lease), Some(at)) = (lease, renewed) {
         answer = answer.field(lease, "spec.renewTime", time::format(at));
@@ -64,10 +64,12 @@ pub(crate) fn silent(facts: &Facts, node: &Object) -> Option<Answer> {
     if let Some(tainted) = tainted(node, UNREACHABLE) {
         answer = answer.field(node, "spec.taints", format!("{UNREACHABLE}:NoExecute since {}", time::format(tainted)));
     }
-    Some(answer.next(format!(
-        "is the machine of {} up, its kubelet running, and the API server reachable from it?",
-        node.name()
-    )))
+    Some(
+        answer.next(format!(
+            "check that {} is up and that its kubelet is running and can reach the API server",
+            node.name()
+        )),
+    )
 }
 
 /// Since when it has a taint that makes Pods go.
@@ -112,7 +114,7 @@ fn not_ready(node: &Object) -> Option<Answer> {
     let Some(ready) = node.condition("Ready") else {
         let sentence = format!("No kubelet has reported for {node} yet.");
         let answer = Answer::new(Component::Node, "NodeStatusNeverUpdated", sentence).since(node.created());
-        return Some(answer.next("is a kubelet with this node's name running?"));
+        return Some(answer.next("check that a kubelet with this node name is running"));
     };
     if ready.status == "True" {
         return network_unavailable(node);
@@ -131,26 +133,26 @@ fn blame<'a>(ready: &Condition<'a>) -> (Component, &'a str, &'static str) {
     if says(&RUNTIME) {
         (Component::Runtime, "ContainerRuntimeNotReady", "its container runtime does not work")
     } else if says(&NETWORK) {
-        (Component::Network, "NetworkPluginNotReady", "its pod network does not stand")
+        (Component::Network, "NetworkPluginNotReady", "its pod network is not ready")
     } else if is_starting {
-        (Component::Kubelet, ready.reason, "its kubelet has only just started, or does so again and again")
+        (Component::Kubelet, ready.reason, "its kubelet has only just started, or keeps restarting")
     } else {
-        (Component::Kubelet, ready.reason, "its kubelet says so")
+        (Component::Kubelet, ready.reason, "its kubelet reports a problem")
     }
 }
 
 fn network_unavailable(node: &Object) -> Option<Answer> {
     let condition = node.condition("NetworkUnavailable").filter(|c| c.status == "True")?;
-    let sentence = format!("The pod network of {node} does not stand: {}", condition.message);
+    let sentence = format!("The pod network of {node} is not ready: {}", condition.message);
     Some(Answer::new(Component::Network, "NetworkUnavailable", sentence).condition(node, &condition))
 }
 
 fn pressure(node: &Object) -> Option<Answer> {
     let under = ["MemoryPressure", "DiskPressure", "PIDPressure"].into_iter().filter_map(|kind| node.condition(kind));
     let condition = under.into_iter().find(|condition| condition.status == "True")?;
-    let sentence = format!("{node} runs out of room: {}", condition.message);
+    let sentence = format!("{node} is under resource pressure: {}", condition.message);
     let answer = Answer::new(Component::Node, condition.kind, sentence).condition(node, &condition);
-    Some(answer.next("free memory, disk or processes there; new Pods stay away meanwhile"))
+    Some(answer.next("free memory, disk or processes there; new Pods are not scheduled to it until then"))
 }
 
 /// The proxy of the node is silent.
@@ -159,7 +161,7 @@ fn agents(facts: &Facts, node: &Object) -> Option<Answer> {
         leaders::followers(facts, "proxy").find(|lease| lease.name().ends_with(&format!("-{}", node.name())))?;
     let Some(Lag::Silent(since)) = leaders::lag(facts, lease, &[]) else { return None };
     let sentence =
-        format!("The service proxy of {node} gives no sign of life: Services keep the endpoints they had there.");
+        format!("The service proxy of {node} has not renewed its lease: Services keep the endpoints they had there.");
     let answer = Answer::new(Component::Proxy, "ProxySilent", sentence).since(since);
     Some(answer.field(lease, "spec.renewTime", since.map(time::format).unwrap_or_default()))
 }

@@ -83,7 +83,7 @@ impl<'a> Denied<'a> {
     fn answer(&self) -> Answer {
         let Self { user, verb, resource, group, namespace } = self;
         if *user == "system:anonymous" {
-            let sentence = "The request came without credentials that the API server knows, so nothing is allowed.";
+            let sentence = "The request has no valid credentials, and anonymous access is denied.";
             return Answer::new(Component::Authentication, "Anonymous", sentence)
                 .next("kubectl config view --minify: does its user have a token or a client certificate?");
         }

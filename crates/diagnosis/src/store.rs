@@ -32,16 +32,15 @@ pub(crate) fn answer(facts: &Facts) -> Option<Answer> {
 /// An error that came from the store.
 pub(crate) fn from_words(words: &str) -> Option<Answer> {
     if words.contains("database space exceeded") {
-        let sentence = "The store is full: it takes no writes until it is compacted and has room.";
+        let sentence = "The store is full: it rejects writes until space is freed and it is compacted.";
         return Some(Answer::new(Component::Store, "NoSpace", sentence));
     }
     WORDS.iter().any(|word| words.contains(word)).then(unavailable)
 }
 
 fn unavailable() -> Answer {
-    let sentence =
-        "The store has no quorum: nothing can be written, what is read may be old. Pods that run go on running.";
+    let sentence = "The store has no quorum: writes fail and reads may be stale. Running Pods are not affected.";
     Answer::new(Component::Store, "NoQuorum", sentence)
-        .next("bring back as many store members as are missing to a majority")
-        .next("their logs, and `/readyz` of each member")
+        .next("restart store members until a majority is running")
+        .next("check the logs and `/readyz` of each member")
 }

@@ -106,7 +106,7 @@ fn unseen(facts: &Facts, workload: &Object) -> Option<Answer> {
 pub(crate) fn controllers(facts: &Facts, workload: &Object, what: &str) -> Answer {
     let kind = workload.kind();
     if leaders::has_no_controller(facts, kind) {
-        let sentence = format!("Nobody acts on {workload}: Trireme has no controller for {kind}s yet.");
+        let sentence = format!("{workload} is not reconciled: Trireme has no controller for {kind}s yet.");
         return Answer::new(Component::Controllers, "NoController", sentence).since(workload.created());
     }
     let standing = Leader::Controllers.standing(facts);
@@ -114,7 +114,7 @@ pub(crate) fn controllers(facts: &Facts, workload: &Object, what: &str) -> Answe
     let reason = if matches!(standing, Standing::Silent(_)) { "ControllersNotRunning" } else { "NotObserved" };
     let sentence = format!("The controller of {workload} {what}{silence}.");
     let answer = Answer::new(Component::Controllers, reason, sentence).since(workload.written());
-    answer.next(format!("are the controllers running, with one for {kind}s among them?"))
+    answer.next(format!("check that the {kind} controller is running"))
 }
 
 fn is_finished(workload: &Object) -> bool {
@@ -177,7 +177,7 @@ pub(crate) fn of_pods(facts: &Facts, pods: &[&Object]) -> Option<Answer> {
     let (same, all) = (most.len(), staying.len());
     let mut first = most.into_iter().next()?;
     if same > 1 {
-        first.sentence = format!("{} The same holds {same} of {all} Pods up.", ended(&first.sentence));
+        first.sentence = format!("{} This affects {same} of {all} Pods.", ended(&first.sentence));
     }
     Some(first)
 }
@@ -202,7 +202,7 @@ fn halted(workload: &Object) -> Option<Answer> {
     }
     let updated = workload.number("/status/updatedReplicas").unwrap_or_default();
     (workload.at("/spec/paused") == true && updated < wanted(workload)).then(|| {
-        let sentence = format!("{workload} is paused: what was changed since is not rolled out.");
+        let sentence = format!("{workload} is paused: changes are not rolled out.");
         let answer =
             Answer::new(Component::Client, "DeploymentPaused", sentence).field(workload, "spec.paused", "true");
         answer.next(format!("kubectl rollout resume {kind} {}{n}", quoted(workload.name())))
@@ -215,8 +215,7 @@ fn incomplete(facts: &Facts, workload: &Object) -> Option<Answer> {
         return None;
     }
     if workload.kind() == "DaemonSet" && wanted(workload) == 0 {
-        let sentence =
-            format!("No node is one that {workload} wants: its node selector, affinity or tolerations leave none.");
+        let sentence = format!("No node matches the node selector, affinity and tolerations of {workload}.");
         let answer = Answer::new(Component::Scheduler, "NodeAffinity", sentence);
         return Some(
             answer.field(workload, "status.desiredNumberScheduled", "0").next("kubectl get nodes --show-labels"),
@@ -224,14 +223,14 @@ fn incomplete(facts: &Facts, workload: &Object) -> Option<Answer> {
     }
     if workload.kind() == "Deployment" {
         let is_missing = wanted(workload) > 0 && facts.lacks("ReplicaSet", |one| one.is_of(workload));
-        return is_missing.then(|| controllers(facts, workload, "has made no ReplicaSet for it"));
+        return is_missing.then(|| controllers(facts, workload, "has not created a ReplicaSet for it"));
     }
     let there = pods(facts, workload).into_iter().filter(|pod| pod.deleted().is_none()).count();
     let missing = usize::try_from(wanted(workload)).unwrap_or_default().saturating_sub(there);
     // Jobs near their end and StatefulSets in order make fewer at a time.
     let is_steady = matches!(workload.kind(), "ReplicaSet" | "ReplicationController" | "DaemonSet") || there == 0;
     (missing > 0 && is_steady && facts.knows("Pod"))
-        .then(|| controllers(facts, workload, &format!("has still to make {}", counted(missing, "Pod"))))
+        .then(|| controllers(facts, workload, &format!("has yet to create {}", counted(missing, "Pod"))))
 }
 
 /// Its own status says that Pods are not ready, and no Pod shows why.
@@ -245,9 +244,9 @@ fn uncounted(facts: &Facts, workload: &Object) -> Option<Answer> {
         return None;
     }
     if facts.knows("Pod") {
-        return Some(controllers(facts, workload, "has not counted yet that its Pods are ready"));
+        return Some(controllers(facts, workload, "has not yet observed that its Pods are ready"));
     }
-    let known = format!("Of {workload}, {}.", count(workload));
+    let known = format!("{workload}: {}.", count(workload));
     let unknown = || Answer::new(Component::Workload, "PodsNotReady", known.clone());
     Some(calls::hidden(facts, "pods", &known).unwrap_or_else(unknown))
 }

@@ -47,7 +47,7 @@ fn stuck(pod: &Object, status: &Value) -> Option<Answer> {
     let answer = |component, what: &str| {
         let why = if message.is_empty() { String::new() } else { format!(": {message}") };
         let answer =
-            Answer::new(component, reason, format!("Container {name} of {pod} does not start, because {what}{why}"));
+            Answer::new(component, reason, format!("Container {name} of {pod} cannot start because {what}{why}"));
         Some(answer.field(
             pod,
             &format!("status.containerStatuses[{name}].state.waiting"),
@@ -55,21 +55,16 @@ fn stuck(pod: &Object, status: &Value) -> Option<Answer> {
         ))
     };
     match reason {
-        _ if IMAGE.contains(&reason) => {
-            answer(Component::Image, &format!("its image {image} cannot be had")).map(|answer| {
-                answer.next(
-                    "is the image's name right, is it in the registry, and may the Pod pull it (imagePullSecrets)?",
-                )
-            })
-        }
+        _ if IMAGE.contains(&reason) => answer(Component::Image, &format!("its image {image} is not available"))
+            .map(|answer| answer.next("check the image name, the registry and the Pod's imagePullSecrets")),
         "CreateContainerConfigError" if lacks_configuration(message) => {
-            answer(Component::Volume, "a ConfigMap or Secret that it names is missing, or a key in it")
-                .map(|answer| answer.next("create it in the Pod's namespace; the container starts by itself then"))
+            answer(Component::Volume, "a referenced ConfigMap, Secret or key is missing")
+                .map(|answer| answer.next("create it in the Pod's namespace; the container then starts automatically"))
         }
         "CreateContainerConfigError" if message.starts_with("failed to sync ") => {
-            answer(Component::Kubelet, "its kubelet cannot read what the Pod names")
+            answer(Component::Kubelet, "its kubelet cannot read a referenced object")
         }
-        "CreateContainerConfigError" => answer(Component::Workload, "the Pod asks for what cannot be"),
+        "CreateContainerConfigError" => answer(Component::Workload, "its configuration is invalid"),
         "CreateContainerError" | "RunContainerError" if is_programs(message) => {
             answer(Component::Workload, "its command cannot be run")
         }
@@ -110,18 +105,18 @@ pub(super) fn unready(facts: &Facts, pod: &Object) -> Option<Answer> {
     let name = status["name"].as_str().unwrap_or_default();
     let began = status["state"]["running"]["startedAt"].as_str().and_then(|at| time::parse(at).ok());
     if !initialized {
-        let sentence = format!("{pod} waits for its init container {name}, which runs.");
+        let sentence = format!("{pod} is waiting for its init container {name} to finish.");
         let answer = Answer::new(Component::Workload, "PodInitializing", sentence).since(began);
         return Some(answer.next(logs(pod, name, "")));
     }
     let probe = if status["started"] == false { "startup" } else { "readiness" };
     let answer = match probe_failure(facts, pod, name, probe) {
         Some(event) => {
-            let sentence = format!("Container {name} of {pod} runs, but is not ready: {}", event.note());
+            let sentence = format!("Container {name} of {pod} is running, but is not ready: {}", event.note());
             Answer::new(Component::Workload, "Unhealthy", sentence).event(event)
         }
         None => {
-            let sentence = format!("Container {name} of {pod} runs, but its {probe} probe has not passed yet.");
+            let sentence = format!("Container {name} of {pod} is running, but its {probe} probe has not passed yet.");
             Answer::new(Component::Workload, "ContainersNotReady", sentence).since(began)
         }
     };

@@ -87,7 +87,7 @@ impl<'a> End<'a> {
             _ => (
                 Component::Workload,
                 if restarts > 0 { "CrashLoopBackOff" } else { "Error" },
-                format!("ends with exit code {code}"),
+                format!("terminated with exit code {code}"),
             ),
         };
         let answer =
@@ -96,7 +96,7 @@ impl<'a> End<'a> {
         let answer = answer.field(pod, &format!("status.containerStatuses[{container}]"), ended);
         let previous = if restarts > 0 { " --previous" } else { "" };
         match *reason {
-            "OOMKilled" => answer.next("raise resources.limits.memory, or find out what takes it"),
+            "OOMKilled" => answer.next("raise resources.limits.memory, or reduce the container's memory use"),
             // What never ran has said nothing.
             _ if !self.ran() => answer,
             _ => answer.next(logs(pod, container, previous)),
@@ -145,17 +145,15 @@ fn killed(facts: &Facts, pod: &Object, end: &End<'_>) -> Option<Answer> {
         .find_map(|event| Some((event, probe(event)?)))?;
     let why = probe_failure(facts, pod, end.container, &probe);
     let said = why.map(|event| format!(": {}", event.note())).unwrap_or_default();
-    let sentence = format!(
-        "Container {} of {pod} is restarted again and again, because its {probe} probe fails{said}",
-        end.container
-    );
+    let sentence =
+        format!("Container {} of {pod} keeps restarting because its {probe} probe fails{said}", end.container);
     let answer = Answer::new(Component::Workload, "Unhealthy", sentence).event(event);
     let answer = why.into_iter().fold(answer, Answer::event);
-    Some(answer.next(format!("is the {probe} probe right, and does the program answer it in time?")).next(logs(
-        pod,
-        end.container,
-        " --previous",
-    )))
+    Some(
+        answer
+            .next(format!("check the {probe} probe's settings and that the application responds in time"))
+            .next(logs(pod, end.container, " --previous")),
+    )
 }
 
 /// What became of containers that run now, to be told of a Pod that is well.

@@ -83,7 +83,7 @@ fn refused(_: &Facts, pod: &Object) -> Option<Answer> {
         "DeadlineExceeded" => Component::Workload,
         _ => Component::Kubelet,
     };
-    let answer = Answer::new(component, reason, format!("{pod} was ended by its node ({reason}): {message}"));
+    let answer = Answer::new(component, reason, format!("{pod} was terminated by its node ({reason}): {message}"));
     Some(answer.field(pod, "status.reason", reason))
 }
 
@@ -94,8 +94,7 @@ fn gates(pod: &Object) -> Option<Answer> {
     let closed = gates.into_iter().find(|gate| pod.condition(gate).is_none_or(|condition| condition.status != "True"));
     let answer = match closed {
         Some(gate) => {
-            let sentence =
-                format!("The containers of {pod} are ready; whoever sets the condition {gate} has not said so.");
+            let sentence = format!("The containers of {pod} are ready; the readiness gate {gate} is not True.");
             Answer::new(Component::Controllers, "ReadinessGatesNotReady", sentence)
         }
         None => {

@@ -53,9 +53,9 @@ pub(super) fn pulling(facts: &Facts, pod: &Object) -> Option<Answer> {
     if facts.events(pod, &["Pulled", "Failed"]).any(is_end) {
         return None;
     }
-    let sentence = format!("{pod} waits for the image {image}, which its node is pulling.");
+    let sentence = format!("{pod} is waiting for the image {image}, which its node is pulling.");
     let answer = Answer::new(Component::Image, "Pulling", sentence).since(event.event_last()).event(event);
-    Some(answer.next("how large is the image, and how fast is the way from the node to its registry?"))
+    Some(answer.next("check the image size and the node's connection to the registry"))
 }
 
 /// Whether any container has run or tried to.
@@ -74,10 +74,10 @@ fn failed(pod: &Object, event: &Object) -> Answer {
         Component::Network => (Component::Network, "its node has no pod network"),
         other => (other, "the kubelet cannot start it"),
     };
-    let answer = Answer::new(component, reason, format!("{pod} does not start, because {what}: {note}")).event(event);
+    let answer = Answer::new(component, reason, format!("{pod} cannot start because {what}: {note}")).event(event);
     match component {
-        Component::Volume => answer.next("is what the volume names there, in the Pod's namespace and with that key?"),
-        Component::Network => answer.next("the network plugin's configuration and log on the Pod's node"),
+        Component::Volume => answer.next("check that the volume's source and keys exist in the Pod's namespace"),
+        Component::Network => answer.next("check the network plugin's configuration and log on the Pod's node"),
         _ => answer,
     }
 }
@@ -86,11 +86,11 @@ fn failed(pod: &Object, event: &Object) -> Answer {
 fn blame(note: &str) -> (Component, &'static str) {
     let says = |words: &[&str]| words.iter().any(|word| note.contains(word));
     if says(&["sandbox image", "failed to pull image", "pause image"]) {
-        (Component::Image, "the image of its sandbox cannot be had")
+        (Component::Image, "its sandbox image is not available")
     } else if says(&["network for sandbox", "sandbox network", "plugin type=", "cni", "CNI", "failed to find plugin"]) {
         (Component::Network, "the network plugin fails")
     } else {
-        (Component::Runtime, "the runtime cannot make its sandbox")
+        (Component::Runtime, "the runtime cannot create its sandbox")
     }
 }
 
@@ -101,14 +101,14 @@ fn untold(facts: &Facts, pod: &Object) -> Answer {
     let taken = pod.time("/status/startTime").is_some();
     let (reason, sentence) = match taken {
         true => ("ContainerCreating", format!("The kubelet of {node} is setting {pod} up.")),
-        false => ("NotStarted", format!("The kubelet of {node} has not taken {pod} up yet.")),
+        false => ("NotStarted", format!("The kubelet of {node} has not started {pod} yet.")),
     };
     if let Some(hidden) = calls::hidden(facts, "events", &sentence).filter(|_| !facts.knows("Event")) {
         return hidden;
     }
     let answer = Answer::new(Component::Kubelet, reason, sentence).since(scheduled);
     let late = scheduled.is_some_and(|at| facts.age(at) > 60);
-    if late { answer.next(format!("the kubelet's log on {node}")) } else { answer }
+    if late { answer.next(format!("check the kubelet log on {node}")) } else { answer }
 }
 
 #[cfg(test)]

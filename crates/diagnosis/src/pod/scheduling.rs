@@ -31,7 +31,7 @@ pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
 }
 
 fn gated(pod: &Object, gate: &str) -> Answer {
-    let sentence = format!("{pod} is not to be scheduled before its gate {gate} is taken away.");
+    let sentence = format!("{pod} cannot be scheduled until its scheduling gate {gate} is removed.");
     let answer = Answer::new(deletion::owner(gate), "SchedulingGated", sentence).since(pod.created());
     answer.field(pod, "spec.schedulingGates", gate)
 }
@@ -41,40 +41,44 @@ fn not_looked_at(facts: &Facts, pod: &Object) -> Answer {
     let is_default = matches!(name, "" | "default-scheduler");
     let (reason, sentence) = match Leader::Scheduler.standing(facts) {
         _ if !is_default => {
-            ("SchedulerNotFound", format!("{pod} waits for a scheduler named {name}, which has not looked at it."))
+            ("SchedulerNotFound", format!("{pod} is waiting for a scheduler named {name}, which has not processed it."))
         }
         Standing::Silent(_) => {
             let silence = Leader::Scheduler.silence(facts);
-            ("SchedulerNotRunning", format!("{pod} waits for the scheduler{silence}."))
+            ("SchedulerNotRunning", format!("{pod} is waiting for the scheduler{silence}."))
         }
-        _ => ("Pending", format!("{pod} waits for the scheduler, which has not looked at it yet.")),
+        _ => ("Pending", format!("{pod} is waiting for the scheduler, which has not processed it yet.")),
     };
     let answer = Answer::new(Component::Scheduler, reason, sentence).since(pod.created());
-    let answer = answer.field(pod, "spec.nodeName", "not set, and no condition PodScheduled says why");
-    answer.next(if is_default { "is the scheduler running?".to_owned() } else { format!("is {name} running?") })
+    let answer = answer.field(pod, "spec.nodeName", "not set, and there is no PodScheduled condition");
+    answer.next(if is_default {
+        "check that the scheduler is running".to_owned()
+    } else {
+        format!("check that {name} is running")
+    })
 }
 
 fn unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>) -> Answer {
     let shown = |answer: Answer| answer.condition(pod, condition);
     let Some(refusals) = Refusals::read(condition.message) else {
         if condition.message.contains("no nodes available") {
-            let sentence = format!("{pod} waits for a node: the cluster has none.");
+            let sentence = format!("{pod} is waiting for a node: the cluster has none.");
             return shown(Answer::new(Component::Node, "NoNodes", sentence).next("start a kubelet"));
         }
         let reason = if condition.reason.is_empty() { "Unschedulable" } else { condition.reason };
-        let sentence = format!("The scheduler finds no place for {pod}: {}", condition.message);
+        let sentence = format!("{pod} cannot be scheduled: {}", condition.message);
         return shown(Answer::new(Component::Scheduler, reason, sentence));
     };
     if refusals.is_of_volumes() {
         return shown(claim::of_pod(facts, pod).unwrap_or_else(|| {
-            let sentence = format!("No node takes {pod}, because of its volumes: {}.", refusals.told());
+            let sentence = format!("{pod} cannot be scheduled because of its volumes: {}.", refusals.told());
             Answer::new(Component::Volume, refusals.word(), sentence)
         }));
     }
     if let Some(unwell) = only_unwell(facts, pod) {
         return shown(unwell);
     }
-    let sentence = format!("No node takes {pod}: {}.", refusals.told());
+    let sentence = format!("{pod} cannot be scheduled: {}.", refusals.told());
     let answer = shown(Answer::new(Component::Scheduler, refusals.word(), sentence));
     match refusals.word() {
         "InsufficientCPU" => asks(facts, pod, answer, "cpu"),
@@ -139,13 +143,12 @@ fn untolerated(pod: &Object, node: &Object) -> Vec<String> {
 fn asks(facts: &Facts, pod: &Object, answer: Answer, resource: &str) -> Answer {
     let asked = resources::of_pod_with_overhead(pod.at("/spec"), "requests").remove(resource).unwrap_or_default();
     let most = facts.all("Node").filter_map(|node| resources::parse(&node.at("/status/allocatable")[resource])).max();
-    let answer = answer.field(pod, "spec", format!("in all it requests {asked} of {resource}"));
+    let answer = answer.field(pod, "spec", format!("it requests {asked} of {resource} in total"));
     match most {
-        Some(most) if asked > most => answer
-            .next(format!("it asks for {asked}, and the largest node has {most}: ask for less, or add a larger node")),
-        Some(_) => {
-            answer.next("ask for less, add a node, or take away what else runs: `kubectl describe nodes` lists it")
-        }
+        Some(most) if asked > most => answer.next(format!(
+            "it requests {asked}, and the largest node has {most}: lower the request or add a larger node"
+        )),
+        Some(_) => answer.next("lower the request, add a node or remove other Pods (see `kubectl describe nodes`)"),
         None => answer,
     }
 }
@@ -175,5 +178,5 @@ fn tainted(facts: &Facts, pod: &Object, answer: Answer) -> Answer {
     }
     let keys = keys.into_iter().collect::<Vec<_>>().join(", ");
     let answer = answer.field(pod, "spec.tolerations", format!("none tolerates {keys}"));
-    answer.next(format!("tolerate {keys} in the Pod, or take the taint off a node: kubectl taint node NODE KEY-"))
+    answer.next(format!("tolerate {keys} in the Pod, or remove the taint: kubectl taint node NODE KEY-"))
 }

@@ -57,8 +57,8 @@ fn none(facts: &Facts, service: &Object, selector: &Selector) -> Answer {
     }
     let n = crate::words::flag(service.namespace());
     let sentence = match makers.first() {
-        Some(maker) => format!("{service} leads nowhere: {maker}, whose Pods it selects, is to have none."),
-        None => format!("{service} leads nowhere: no Pod that runs has the labels that it selects ({selector})."),
+        Some(maker) => format!("{service} has no endpoints: {maker}, whose Pods it selects, is scaled to zero."),
+        None => format!("{service} has no endpoints: no running Pod matches its selector ({selector})."),
     };
     let answer = Answer::new(Component::Client, "NoEndpoints", sentence);
     let answer = answer.field(service, "spec.selector", selector.to_string());
@@ -82,7 +82,7 @@ fn nearest(facts: &Facts, service: &Object, selector: &Selector, answer: Answer)
     };
     let labels: Vec<String> =
         selector.requirements().iter().map(|wanted| format!("{}={}", wanted.key, pod.label(&wanted.key))).collect();
-    answer.field(pod, "metadata.labels", format!("comes near: {}", labels.join(",")))
+    answer.field(pod, "metadata.labels", format!("closest match: {}", labels.join(",")))
 }
 
 /// The ports that containers declare.
@@ -98,7 +98,7 @@ pub(super) fn odd_port(facts: &Facts, service: &Object) -> Option<String> {
     let wanted = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_i64());
     let odd = wanted.into_iter().find(|port| !known.contains(port)).filter(|_| !known.is_empty())?;
     let known: Vec<String> = known.iter().map(i64::to_string).collect();
-    Some(format!("should nobody answer: targetPort is {odd}, and the Pods declare {}", known.join(", ")))
+    Some(format!("if connections fail: targetPort is {odd}, and the Pods declare {}", known.join(", ")))
 }
 
 /// A port that leads to a name which no Pod has.
@@ -106,7 +106,7 @@ fn unnamed_port(service: &Object, pods: &[&Object]) -> Option<Answer> {
     let has = |name: &str| declared(pods).any(|port| port["name"] == name);
     let named = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_str());
     let missing = named.into_iter().find(|name| !has(name))?;
-    let sentence = format!("{service} leads to a port named {missing}, and none of its Pods has one.");
+    let sentence = format!("{service} targets a port named {missing}, and none of its Pods has one.");
     let answer = Answer::new(Component::Client, "TargetPortNotFound", sentence);
     Some(
         answer
@@ -137,15 +137,14 @@ pub(super) fn sliced(facts: &Facts, service: &Object) -> Option<Answer> {
         return None;
     }
     if service.at("/spec/selector").as_object().is_none_or(serde_json::Map::is_empty) {
-        let sentence = format!("{service} selects no Pods, and nobody has written an EndpointSlice for it.");
+        let sentence = format!("{service} has neither a selector nor an EndpointSlice.");
         let answer = Answer::new(Component::Client, "NoEndpoints", sentence);
         return Some(
             answer.field(service, "spec.selector", "empty").next("give it a selector, or write its EndpointSlice"),
         );
     }
     let silence = Leader::Controllers.silence(facts);
-    let sentence =
-        format!("{service} has Pods that are ready, but the controllers have not written where they are{silence}.");
+    let sentence = format!("{service} has ready Pods, but the controllers have not published its endpoints{silence}.");
     let answer = Answer::new(Component::Controllers, "EndpointsNotWritten", sentence);
     Some(answer.since(service.created()).field(service, "EndpointSlices", "none has an endpoint that is ready"))
 }

@@ -30,12 +30,12 @@ fn balancer(facts: &Facts, service: &Object) -> Option<Answer> {
     if service.text("/spec/type") != "LoadBalancer" || !service.list("/status/loadBalancer/ingress").is_empty() {
         return None;
     }
-    let sentence = format!("{service} has no address yet: the cloud controller has not made its load balancer.");
+    let sentence = format!("{service} has no address yet: the cloud controller has not created its load balancer.");
     let answer = Answer::new(Component::CloudController, "LoadBalancerPending", sentence);
     let told = facts.event(service, &["SyncLoadBalancerFailed", "CreatingLoadBalancerFailed", "EnsuringLoadBalancer"]);
     let answer = match told {
         Some(event) => answer.event(event),
         None => answer.since(service.created()).field(service, "status.loadBalancer", "{}"),
     };
-    Some(answer.next("does a cloud controller run? Without one, use type NodePort or ClusterIP"))
+    Some(answer.next("run a cloud controller, or use type NodePort or ClusterIP"))
 }

@@ -49,7 +49,7 @@ pub(super) fn names(facts: &Facts, service: &Object) -> Option<Answer> {
     if servers.any(pod::is_ready) {
         return None;
     }
-    let sentence = format!("{service} is well, but its name does not resolve: no Pod of the cluster DNS is ready.");
+    let sentence = format!("{service} is healthy, but its name does not resolve: no Pod of the cluster DNS is ready.");
     let answer = Answer::new(Component::Dns, "NoEndpoints", sentence).field(dns, "spec.selector", "no ready Pod");
     Some(answer.next(format!("kubectl get pods -n {} -l k8s-app={}", DNS.0, DNS.1)))
 }
@@ -58,19 +58,19 @@ fn late(component: Component, reasons: [&str; 2], who: &str, what: &str, lease: 
     let [silent, behind] = reasons;
     match lag {
         Lag::Silent(at) => {
-            let sentence = format!("The {who} gives no sign of life{}: {what}.", crate::words::since(at));
+            let sentence = format!("The {who} has not renewed its lease{}: {what}.", crate::words::since(at));
             let answer = Answer::new(component, silent, sentence).since(at);
             answer
                 .field(lease, "spec.renewTime", at.map(time::format).unwrap_or_default())
-                .next(format!("does the {who} run?"))
+                .next(format!("check that the {who} is running"))
         }
         Lag::Behind(at) => {
-            let sentence = format!("The {who} has not taken up what changed at {}: {what}.", time::format(at));
+            let sentence = format!("The {who} has not applied the change made at {}: {what}.", time::format(at));
             let synced = lease.annotation("trireme.dev/synced-revision").to_owned();
             let answer = Answer::new(component, behind, sentence).since(Some(at));
             answer
                 .field(lease, "metadata.annotations[trireme.dev/synced-revision]", synced)
-                .next(format!("the log of the {who}"))
+                .next(format!("check the log of the {who}"))
         }
     }
 }

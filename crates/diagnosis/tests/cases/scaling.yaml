@@ -69,16 +69,15 @@ cases:
   objects:
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h, creationTimestamp: "2026-01-01T00:50:00Z"}, spec: {maxReplicas: 3}, status: {desiredReplicas: 0}}
   - &workers {kind: Lease, metadata: {name: trireme-controllers-0, namespace: kube-system, uid: l}, spec: {holderIdentity: a, renewTime: "2026-01-01T00:59:55.000000Z"}}
-- about: the same of a Job
+- about: a Job that running controllers have not started
   why: Job/default/once
-  answer: controllers NoController
-  says: ["Trireme has no controller for Jobs yet"]
+  answer: controllers NotObserved
   objects:
   - {kind: Job, metadata: {name: once, namespace: default, uid: j, generation: 1}, spec: {parallelism: 1}}
   - *workers
-- about: the same of a CronJob, before it is due
+- about: a CronJob that is not due yet
   why: CronJob/default/nightly
-  answer: controllers NoController
+  answer: none Healthy
   objects:
   - {kind: CronJob, metadata: {name: nightly, namespace: default, uid: c, creationTimestamp: "2026-01-01T00:59:59Z"}, spec: {schedule: "0 3 * * *"}}
   - *workers

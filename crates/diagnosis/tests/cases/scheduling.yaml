@@ -29,7 +29,7 @@ cases:
 - about: the same after an orderly end, when the holder's own Lease is gone
   why: Pod/default/p
   answer: scheduler SchedulerNotRunning
-  says: ["no sign of life."]
+  says: ["not renewed its lease."]
   objects:
   - *new
   - {kind: Lease, metadata: {name: kube-scheduler, namespace: other}}
@@ -48,7 +48,7 @@ cases:
 - about: no node has the CPU
   why: Pod/default/p
   answer: scheduler InsufficientCPU
-  says: ["1 of 1 nodes: Insufficient cpu", "it asks for 64, and the largest node has 2"]
+  says: ["1 of 1 nodes: Insufficient cpu", "it requests 64, and the largest node has 2"]
   objects:
   - kind: Pod
     metadata: {name: p, namespace: default, uid: p}
@@ -60,7 +60,7 @@ cases:
 - about: what it asks for beyond its containers is what no node has
   why: Pod/default/p
   answer: scheduler InsufficientCPU
-  says: ["it asks for 3100m, and the largest node has 2"]
+  says: ["it requests 3100m, and the largest node has 2"]
   objects:
   - kind: Pod
     metadata: {name: p, namespace: default, uid: p}

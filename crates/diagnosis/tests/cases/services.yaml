@@ -27,7 +27,7 @@ cases:
 - about: its selector matches nothing
   why: Service/default/web
   answer: client NoEndpoints
-  says: ["app=wbe", "comes near: app=web"]
+  says: ["app=wbe", "closest match: app=web"]
   objects:
   - {kind: Service, metadata: {name: web, namespace: default, uid: s}, spec: {selector: {app: wbe}}}
 - about: it selects the Pods of a Deployment that is to have none
@@ -46,7 +46,7 @@ cases:
 - about: the Pods that it selects are finished or ending
   why: Service/default/web
   answer: client NoEndpoints
-  says: ["no Pod that runs has the labels"]
+  says: ["no running Pod matches"]
   objects:
   - {kind: Pod, metadata: {name: a, namespace: default, uid: a, labels: {app: web}}, spec: {nodeName: n1}, status: {phase: Succeeded, conditions: [{type: Ready, status: "False", reason: PodCompleted}]}}
   - {kind: Pod, metadata: {name: b, namespace: default, uid: b, labels: {app: web}, deletionTimestamp: "2026-01-01T00:59:50Z"}, spec: {nodeName: n1, containers: [{name: c, ports: [{name: http}]}]}, status: {phase: Running, conditions: [{type: Ready, status: "True"}]}}

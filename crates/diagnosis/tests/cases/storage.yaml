@@ -7,7 +7,7 @@ cases:
 - about: no class is set, and no volume is large enough
   why: PersistentVolumeClaim/default/data
   answer: volume FailedBinding
-  says: ["asks for 5Gi", "has 1Gi"]
+  says: ["requests 5Gi", "has 1Gi"]
   objects:
   - {kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c}, spec: {storageClassName: "", resources: {requests: {storage: 5Gi}}}, status: {phase: Pending}}
   - {kind: PersistentVolume, metadata: {name: v, uid: v}, spec: {capacity: {storage: 1Gi}}, status: {phase: Available}}

@@ -19,7 +19,7 @@ cases:
 - about: the controllers are stopped, and it is new
   why: Deployment/default/web
   answer: controllers ControllersNotRunning
-  says: ["2026-01-01T00:40:00Z", "no sign of life"]
+  says: ["2026-01-01T00:40:00Z", "not renewed its lease"]
   objects:
   - {kind: Deployment, metadata: {name: web, namespace: default, uid: d, generation: 1}, spec: {replicas: 2}}
   - &away {kind: Lease, metadata: {name: kube-controller-manager, namespace: kube-system}, spec: {holderIdentity: a_1, leaseDurationSeconds: 15, renewTime: "2026-01-01T00:40:00.000000Z"}}
@@ -33,7 +33,7 @@ cases:
 - about: a Pod was deleted, and nobody makes another
   why: Deployment/default/web
   answer: controllers ControllersNotRunning
-  says: ["has still to make 1 Pod"]
+  says: ["has yet to create 1 Pod"]
   objects: [*web, *first, *a, *away]
 - about: a quota refuses its Pods
   why: Deployment/default/web
