@@ -16,7 +16,7 @@ const COMMANDS: [&str; 2] = ["why", "trace"];
 /// Where the links go.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// A folder in PATH.
+    /// Directory for the `kubectl-why` and `kubectl-trace` symlinks; it should be on PATH.
     #[arg(default_value = "/usr/local/bin")]
     dir: PathBuf,
 }
@@ -34,14 +34,14 @@ pub(crate) fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsStri
 
 /// Makes the links, and the folder if there is none; those that are there already are made anew.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let program = std::env::current_exe().context("cannot tell where this program is")?;
+    let program = std::env::current_exe().context("cannot locate the trireme binary")?;
     std::fs::create_dir_all(&options.dir).with_context(|| options.dir.display().to_string())?;
     for command in COMMANDS {
         let link = options.dir.join(format!("kubectl-{command}"));
         match std::fs::read_link(&link) {
             Ok(_) => std::fs::remove_file(&link)?,
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(_) => bail!("{} is there and no link: it stays", link.display()),
+            Err(_) => bail!("{} exists and is not a symlink; refusing to replace it", link.display()),
         }
         symlink(&program, &link).with_context(|| link.display().to_string())?;
         terminal::line(format_args!("kubectl {command}: {}", link.display()))?;

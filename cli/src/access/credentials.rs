@@ -1,50 +1,77 @@
-//! Whether the caller's own credentials are over: the API server only says that it does not take them.
+//! Obtains the credentials of a kubeconfig user, once per command.
 
+use anyhow::{Context as _, ensure};
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use jiff::Timestamp;
+use base64::engine::general_purpose::STANDARD;
 use kube::config::AuthInfo;
-use serde_json::Value;
-use x509_parser::pem::Pem;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-/// The credential that has expired, and when.
-pub(super) fn expired(user: &AuthInfo, now: Timestamp) -> Option<(String, Timestamp)> {
-    let ends = [("client certificate", certificate(user)), ("token", token(user))];
-    ends.into_iter().find_map(|(what, at)| Some((what.to_owned(), at.filter(|at| *at < now)?)))
+use super::exec_plugin;
+use super::kubeconfig::Section;
+
+/// Secrets to authenticate with. Deliberately not `Debug`.
+#[derive(Default)]
+pub(super) struct Credentials {
+    pub(super) token: Option<String>,
+    /// User name and password.
+    pub(super) basic: Option<(String, String)>,
+    /// The client certificate and its key, as PEM.
+    pub(super) certificate: Option<Vec<u8>>,
+    pub(super) key: Option<Vec<u8>>,
 }
 
-/// When the client certificate ends.
-fn certificate(user: &AuthInfo) -> Option<Timestamp> {
-    let pem = match (&user.client_certificate_data, &user.client_certificate) {
-        (Some(data), _) => STANDARD.decode(data.trim()).ok()?,
-        (None, Some(file)) => std::fs::read(file).ok()?,
-        (None, None) => return None,
-    };
-    let pem = Pem::iter_from_buffer(&pem).next()?.ok()?;
-    Timestamp::from_second(pem.parse_x509().ok()?.validity().not_after.timestamp()).ok()
-}
-
-/// When the token ends, if it is a JWT. Nothing is checked here: the API server does that.
-fn token(user: &AuthInfo) -> Option<Timestamp> {
-    // The token is not readable on the type itself, so that nobody prints it by chance.
-    let fixed = serde_json::to_value(user).ok()?["token"].as_str().map(str::to_owned);
-    let token = fixed.or_else(|| std::fs::read_to_string(user.token_file.as_ref()?).ok())?;
-    let payload = URL_SAFE_NO_PAD.decode(token.trim().split('.').nth(1)?).ok()?;
-    let claims: Value = serde_json::from_slice(&payload).ok()?;
-    Timestamp::from_second(claims["exp"].as_i64()?).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_token_that_is_over_is_named() {
-        let payload = URL_SAFE_NO_PAD.encode(br#"{"exp":1767225600}"#);
-        let user: AuthInfo = serde_json::from_value(serde_json::json!({"token": format!("e30.{payload}.x")})).unwrap();
-        let end = Timestamp::from_second(1_767_225_600).unwrap();
-        let second = jiff::SignedDuration::from_secs(1);
-        assert_eq!(expired(&user, end.checked_add(second).unwrap()), Some(("token".to_owned(), end)));
-        assert_eq!(expired(&user, end.checked_sub(second).unwrap()), None);
+impl Credentials {
+    /// Static credentials take precedence over an exec plugin.
+    pub(super) fn load(user: &Section, cluster: &Section) -> anyhow::Result<Self> {
+        let basic = user.text("username")?.zip(Some(user.text("password")?.unwrap_or_default()));
+        let (token, certificate) = (token(user)?, user.data("client-certificate")?);
+        ensure!(token.is_none() || basic.is_none(), "the user has both a token and a username");
+        let key = if certificate.is_some() { user.data("client-key")? } else { None };
+        match user.section("exec")? {
+            Some(plugin) if token.is_none() && basic.is_none() && certificate.is_none() => {
+                exec_plugin::run(&plugin, cluster).context("exec credential plugin")
+            }
+            _ => Ok(Self { token, basic, certificate, key }),
+        }
     }
+
+    /// Validates first: kube panics on a malformed token and quotes malformed PEM.
+    pub(super) fn into_auth_info(self) -> anyhow::Result<AuthInfo> {
+        let is_valid = self.token.as_deref().is_none_or(|token| http::HeaderValue::from_str(token).is_ok());
+        ensure!(is_valid, "the token contains a line break or another control character");
+        let (username, password) = self.basic.unzip();
+        let (token, password) = (self.token.map(Into::into), password.map(Into::into));
+        let mut auth = AuthInfo { username, password, token, ..AuthInfo::default() };
+        if let Some(certificate) = self.certificate {
+            let key = self.key.context("the client certificate has no key")?;
+            let is_valid = |pem: &[u8]| CertificateDer::pem_slice_iter(pem).all(|section| section.is_ok());
+            ensure!(is_valid(&certificate), "the client certificate is not valid PEM");
+            ensure!(is_valid(&key) && PrivateKeyDer::from_pem_slice(&key).is_ok(), "the client key is not valid PEM");
+            auth.client_certificate_data = Some(STANDARD.encode(certificate));
+            auth.client_key_data = Some(STANDARD.encode(key).into());
+        }
+        Ok(auth)
+    }
+}
+
+/// A readable `tokenFile` wins over `token`, and both win over an auth provider.
+fn token(user: &Section) -> anyhow::Result<Option<String>> {
+    let from_file = user.file("tokenFile").and_then(|file| {
+        let token = file.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
+        ensure!(token.as_deref() != Some(""), "the file named by tokenFile is empty");
+        Ok(token)
+    });
+    match (from_file, user.text("token")?) {
+        (Ok(Some(token)), _) | (_, Some(token)) => Ok(Some(token)),
+        (Err(error), None) => Err(error),
+        (Ok(None), None) => user.section("auth-provider")?.as_ref().map(provider_token).transpose(),
+    }
+}
+
+fn provider_token(provider: &Section) -> anyhow::Result<String> {
+    let name = provider.text("name")?.unwrap_or_default();
+    ensure!(name == "oidc", "auth-provider {name:?} is not supported; use an exec credential plugin");
+    let token = provider.section("config")?.unwrap_or_default().text("id-token")?;
+    token.context("the oidc auth-provider has no id-token; run a kubectl command to refresh it")
 }

@@ -8,7 +8,7 @@ use trireme_diagnosis::Outcome;
 type Meaning = fn(String) -> Outcome;
 
 /// What layers say, the most telling first.
-const KNOWN: [(&str, Meaning); 17] = [
+const KNOWN: [(&str, Meaning); 16] = [
     ("not valid for name", Outcome::Misnamed),
     ("certificate expired", Outcome::Outdated),
     ("not valid yet", Outcome::Premature),
@@ -25,7 +25,6 @@ const KNOWN: [(&str, Meaning); 17] = [
     ("invalid HTTP", Outcome::Stranger),
     ("timed out", Outcome::Silence),
     ("deadline has elapsed", Outcome::Silence),
-    ("auth error", Outcome::Unusable),
 ];
 
 /// What an error of the client means.

@@ -2,10 +2,16 @@
 //!
 //! Not the state directory's administrator: `why` and `trace` show what their caller may see, in any cluster.
 
+mod config;
 mod credentials;
+mod exec_plugin;
+mod expiry;
 mod faults;
+mod kubeconfig;
 mod options;
+mod proxy;
 mod resources;
+mod transport;
 
 use std::time::Duration;
 
@@ -13,7 +19,6 @@ use http::{HeaderMap, Method, Request, header};
 use http_body_util::BodyExt as _;
 use jiff::Timestamp;
 use kube::client::Body;
-use kube::config::KubeConfigOptions;
 use serde_json::Value;
 use trireme_diagnosis::Outcome;
 use trireme_machinery::status::{Reason, Status};
@@ -53,21 +58,14 @@ impl Api {
     pub(crate) async fn open(options: &Access) -> Result<Self, Outcome> {
         // A second provider is refused and harmless.
         let _installed_before = rustls::crypto::ring::default_provider().install_default();
-        let unusable = |error: &dyn std::error::Error| Outcome::Unusable(faults::whole(error));
-        let file = options.kubeconfig().map_err(|e| unusable(&e))?;
-        let context = KubeConfigOptions {
-            context: options.context.clone(),
-            cluster: options.cluster.clone(),
-            user: options.user.clone(),
-        };
-        let config = match file {
-            Some(file) => kube::Config::from_custom_kubeconfig(file, &context).await.map_err(|e| unusable(&e))?,
-            None => kube::Config::incluster().map_err(|e| unusable(&e))?,
-        };
-        let config = options.adjust(config).map_err(|e| unusable(&*e))?;
-        let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
-        let expired = credentials::expired(&config.auth_info, Timestamp::now());
-        let client = kube::Client::try_from(config).map_err(|e| unusable(&e))?;
+        let flags = options.clone();
+        // A credential plugin may wait for the user.
+        let resolved =
+            tokio::task::spawn_blocking(move || config::resolve(&flags)).await.unwrap_or_else(|e| Err(e.into()));
+        let (config, proxy) = resolved.map_err(|e| Outcome::Unusable(format!("{e:#}")))?;
+        let client = transport::client(&config, proxy).map_err(|e| Outcome::Unusable(faults::whole(&e)))?;
+        let expired = expiry::expired(&config.auth_info, Timestamp::now());
+        let namespace = config.default_namespace;
         Ok(Self { client, namespace, expired })
     }
 
@@ -131,7 +129,7 @@ impl Api {
         };
         match tokio::time::timeout(PATIENCE, exchange).await {
             Ok(answered) => answered,
-            Err(_) => Err(Outcome::Silence(format!("no answer within {} s", PATIENCE.as_secs()))),
+            Err(_) => Err(Outcome::Silence(format!("no response within {} s", PATIENCE.as_secs()))),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `why -f FILE`: what the API server would say to a manifest, by dry run; nothing is kept. What it takes and already has is
 //! explained like any object.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use http::Method;
@@ -11,48 +11,85 @@ use trireme_diagnosis::{Answer, Call, Component, Facts, Object, Outcome, Purpose
 use trireme_machinery::names;
 use trireme_machinery::status::{Reason, Status};
 
-use super::file::{self, Manifest};
-use super::{gather, is_wrong};
+use super::{client_side, file, gather, is_wrong};
 use crate::access::{Api, Content, Resource, Resources, escape};
+use crate::manifests;
 
 /// How kubectl's own apply signs, so that the same fields count as its.
 const OPTIONS: &str = "dryRun=All&fieldValidation=Strict&fieldManager=kubectl-client-side-apply";
 /// Where the Pods of those that make some are described.
 const TEMPLATES: [&str; 2] = ["/spec/template", "/spec/jobTemplate/spec/template"];
 
-/// The first object of the file that something is wrong with, else the last one.
-pub(super) async fn explain(api: &Api, resources: &Resources, file: &Path) -> anyhow::Result<Answer> {
-    let manifests = file::read(file)?;
-    let mut last = None;
-    for (at, manifest) in manifests.iter().enumerate() {
-        let answer = match manifest {
-            Ok(manifest) => one(api, resources, manifest, &manifests, at).await,
-            Err(why) => {
-                let name = file.display().to_string();
+const APPLY_TWICE: &str = "apply twice: kubectl resolves every kind before it creates the CustomResourceDefinition";
+
+/// Explains the first object that has a problem, else the last one. `namespace` is the `--namespace` flag.
+pub(super) async fn explain(
+    api: &Api,
+    resources: &Resources,
+    files: &[PathBuf],
+    namespace: Option<&str>,
+) -> anyhow::Result<Answer> {
+    let mut objects = Vec::new();
+    for file in files {
+        let name = file.display().to_string();
+        match manifests::parse(&name, &manifests::load(file)?) {
+            Ok(parsed) => objects.extend(parsed),
+            Err(error) => {
                 let about = Subject { kind: "File".to_owned(), name, ..Subject::default() };
-                refused(about, "YAML", Status::failure(400, Reason::BadRequest, why))
+                // The outermost context is the file name.
+                let causes: Vec<String> = error.chain().skip(1).map(ToString::to_string).collect();
+                return Ok(refused(about, "YAML", Status::failure(400, Reason::BadRequest, causes.join(": "))));
             }
-        };
+        }
+    }
+    let mut last: Option<Answer> = None;
+    for (at, manifest) in objects.iter().enumerate() {
+        let about = subject(api, resources, manifest);
+        if let Some(flag) = namespace.filter(|flag| !about.namespace.is_empty() && *flag != about.namespace) {
+            let message = format!("{:?} does not match --namespace {flag:?}", about.namespace);
+            let problem = client_side::Problem { field: "metadata.namespace", message, remedy: "omit --namespace" };
+            return Ok(rejected_by_kubectl(about, &problem));
+        }
+        let answer = one(api, resources, about.clone(), &objects, at).await;
         if is_wrong(&answer) {
             return Ok(answer);
         }
-        last = Some(answer);
+        if let Some(problem) = client_side::check(manifest, &about.namespace) {
+            return Ok(rejected_by_kubectl(about, &problem));
+        }
+        last = last.filter(|last| last.next == [APPLY_TWICE]).or(Some(answer));
     }
-    last.with_context(|| format!("{} holds no object", file.display()))
+    last.context("the input contains no objects")
 }
 
-/// The one that stands at `at` in its file.
-async fn one(api: &Api, resources: &Resources, manifest: &Value, file: &[Manifest], at: usize) -> Answer {
+fn subject(api: &Api, resources: &Resources, manifest: &Value) -> Subject {
     let text = |path: &str| manifest.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let (version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
-    let mut about = Subject { kind: kind.clone(), namespace: text("/metadata/namespace"), name: name.clone() };
+    let namespace = match (resources.of(&text("/apiVersion"), &text("/kind")), text("/metadata/namespace")) {
+        (Some(resource), _) if !resource.namespaced => String::new(),
+        (Some(_), own) if own.is_empty() => api.namespace.clone(),
+        (_, own) => own,
+    };
+    Subject { kind: text("/kind"), namespace, name: text("/metadata/name") }
+}
+
+fn rejected_by_kubectl(about: Subject, problem: &client_side::Problem) -> Answer {
+    let status = Status::failure(422, Reason::Invalid, &problem.message);
+    let mut answer =
+        refused(about, "kubectl apply", status.with_cause("FieldValueInvalid", &problem.message, problem.field));
+    answer.next = vec![problem.remedy.to_owned()];
+    answer
+}
+
+/// Explains `file[at]`.
+async fn one(api: &Api, resources: &Resources, about: Subject, file: &[Value], at: usize) -> Answer {
+    let manifest = &file[at];
+    let (version, kind) = (manifest["apiVersion"].as_str().unwrap_or_default(), about.kind.as_str());
     // Objects are made in their order.
     let before = &file[..at];
-    let Some(resource) = resources.of(&version, &kind) else {
-        if file::defines(before, &version, &kind) {
+    let Some(resource) = resources.of(version, kind) else {
+        if file::defines(before, version, kind) {
             let mut answer = accepted(about);
-            answer.next =
-                vec!["apply the file twice: kubectl looks every kind up before it makes the first object".into()];
+            answer.next = vec![APPLY_TWICE.to_owned()];
             return answer;
         }
         let field = if version.is_empty() { "apiVersion" } else { "kind" };
@@ -60,11 +97,6 @@ async fn one(api: &Api, resources: &Resources, manifest: &Value, file: &[Manifes
         let status = Status::failure(400, Reason::BadRequest, &words).with_cause("FieldValueInvalid", words, field);
         return refused(about, "GET /apis", status);
     };
-    if !resource.namespaced {
-        about.namespace.clear();
-    } else if about.namespace.is_empty() {
-        about.namespace.clone_from(&api.namespace);
-    }
     for (field, word) in [("metadata.name", &about.name), ("metadata.namespace", &about.namespace)] {
         if let Some(fault) = names::is_path_segment(word).first() {
             let status = Status::failure(400, Reason::BadRequest, fault).with_cause("FieldValueInvalid", fault, field);
@@ -79,7 +111,7 @@ async fn one(api: &Api, resources: &Resources, manifest: &Value, file: &[Manifes
         }
         Err(outcome) => return failed(api, about, request, outcome).await,
     };
-    let mut facts = gather::facts(api, resource, &about.namespace, &name).await;
+    let mut facts = gather::facts(api, resource, &about.namespace, &about.name).await;
     let pods = Pods::of(facts.subject(), &wanted);
     if pods != Pods::AsTheyAre
         && let Some(answer) = template(api, &about, manifest, file).await
@@ -126,6 +158,11 @@ async fn attempt(
 
 async fn create(api: &Api, resource: &Resource, namespace: &str, manifest: &Value) -> (String, Result<Value, Outcome>) {
     let all = resource.path(namespace, "");
+    // kubectl drops the version of an exported object when it creates it.
+    let mut manifest = manifest.clone();
+    if let Some(metadata) = manifest.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.remove("resourceVersion");
+    }
     let content = Content { kind: "application/json", body: manifest.to_string().into_bytes() };
     let made = api.call(Method::POST, &format!("{all}?{OPTIONS}"), "application/json", Some(content)).await;
     (format!("POST {all}?dryRun=All"), made.map(|reply| reply.body))
@@ -179,7 +216,7 @@ impl Pods {
 }
 
 /// Whether a Pod of the object's template would be refused: its controller would be told so, not the user.
-async fn template(api: &Api, about: &Subject, manifest: &Value, file: &[Manifest]) -> Option<Answer> {
+async fn template(api: &Api, about: &Subject, manifest: &Value, file: &[Value]) -> Option<Answer> {
     let template =
         TEMPLATES.iter().find_map(|path| manifest.pointer(path)).filter(|t| t["spec"]["containers"].is_array())?;
     let mut pod = template.clone();

@@ -2,9 +2,10 @@
 //!
 //! Reads only through the API, as the calling user: `gather.rs` asks a bounded number of questions at once, and what is
 //! refused is a finding too. `trireme-diagnosis` judges. `attempt.rs` asks the API server by dry run what it would say to
-//! a file, which `file.rs` reads.
+//! manifests.
 
 mod attempt;
+mod client_side;
 mod file;
 mod gather;
 mod print;
@@ -17,30 +18,33 @@ use trireme_diagnosis::{Answer, Call, Component, Facts, Outcome, Purpose, Subjec
 use trireme_machinery::names;
 
 use crate::access::{Access, Api, Resources};
-use crate::terminal;
+use crate::{manifests, terminal};
 
 /// What to explain.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Options {
-    /// `KIND/NAME`, or `KIND NAME`.
+    /// The object, as `KIND/NAME` or `KIND NAME`.
     #[arg(required_unless_present = "filename", num_args = 1..=2, value_name = "KIND/NAME")]
     object: Vec<String>,
-    /// A manifest (`-`: standard input): what the API server would say to it, by dry run, and what holds up what it has of it.
+    /// Manifest file or directory to check with a server-side dry run; `-` reads standard input. May be repeated.
     #[arg(short, long, value_name = "FILE", conflicts_with = "object")]
-    filename: Option<PathBuf>,
-    /// How to answer.
+    filename: Vec<PathBuf>,
+    /// Read the directories given with `-f` recursively.
+    #[arg(short = 'R', long, conflicts_with = "object")]
+    recursive: bool,
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
     access: Access,
 }
 
-/// How to answer.
+/// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Output {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs.
+    /// JSON.
     Json,
 }
 
@@ -63,13 +67,24 @@ async fn explain(options: &Options) -> anyhow::Result<Answer> {
         Ok(resources) => resources,
         Err(fault) => return Ok(closed(fault, "GET /apis", Some(&api)).await),
     };
-    match &options.filename {
-        Some(file) => attempt::explain(&api, &resources, file).await,
-        None => {
-            let (kind, name) = named(&options.object)?;
-            explain_one(&api, &resources, kind, name).await
+    if options.filename.is_empty() {
+        let (kind, name) = named(&options.object)?;
+        return explain_one(&api, &resources, kind, name).await;
+    }
+    let namespace = options.access.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+    attempt::explain(&api, &resources, &files(options)?, namespace).await
+}
+
+/// Expands the `-f` arguments. Each is an existing path or a comma-separated list.
+fn files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for argument in &options.filename {
+        let list = argument.to_str().filter(|_| !argument.exists());
+        for path in list.map_or_else(|| vec![argument.clone()], |list| list.split(',').map(PathBuf::from).collect()) {
+            files.extend(manifests::files(&path, options.recursive)?);
         }
     }
+    Ok(files)
 }
 
 /// What holds this object up.
@@ -90,7 +105,7 @@ pub(crate) fn named(words: &[String]) -> anyhow::Result<(&str, &str)> {
     };
     match found {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok((kind, name)),
-        _ => bail!("name one object, such as deployment/web"),
+        _ => bail!("specify one object, such as deployment/web"),
     }
 }
 
@@ -98,7 +113,7 @@ pub(crate) fn named(words: &[String]) -> anyhow::Result<(&str, &str)> {
 fn fit(what: &str, word: &str) -> anyhow::Result<()> {
     match names::is_path_segment(word).as_slice() {
         [] => Ok(()),
-        faults => bail!("the {what} {word:?} cannot be: it {}", faults.join(", and ")),
+        faults => bail!("invalid {what} {word:?}: it {}", faults.join(", and ")),
     }
 }
 
@@ -144,7 +159,13 @@ mod tests {
         for (token, reason) in [(None, "Unreachable"), (Some("a\nb"), "KubeconfigInvalid")] {
             let token = token.map(str::to_owned);
             let access = Access { kubeconfig: Some(file.clone()), token, ..Access::default() };
-            let options = Options { object: vec!["pod/a".into()], filename: None, output: Output::Text, access };
+            let options = Options {
+                object: vec!["pod/a".into()],
+                filename: Vec::new(),
+                recursive: false,
+                output: Output::Text,
+                access,
+            };
             assert_eq!(runtime.block_on(explain(&options)).unwrap().reason, reason);
         }
     }

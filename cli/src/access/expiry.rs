@@ -1,0 +1,45 @@
+//! Detects expired credentials, which the API server reports only as Unauthorized.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use jiff::Timestamp;
+use kube::config::AuthInfo;
+use serde_json::Value;
+use x509_parser::pem::Pem;
+
+/// The credential that has expired, and when.
+pub(super) fn expired(user: &AuthInfo, now: Timestamp) -> Option<(String, Timestamp)> {
+    let ends = [("client certificate", certificate(user)), ("token", token(user))];
+    ends.into_iter().find_map(|(what, at)| Some((what.to_owned(), at.filter(|at| *at < now)?)))
+}
+
+/// When the client certificate ends.
+fn certificate(user: &AuthInfo) -> Option<Timestamp> {
+    let pem = STANDARD.decode(user.client_certificate_data.as_ref()?).ok()?;
+    let pem = Pem::iter_from_buffer(&pem).next()?.ok()?;
+    Timestamp::from_second(pem.parse_x509().ok()?.validity().not_after.timestamp()).ok()
+}
+
+/// When the token ends, if it is a JWT. Nothing is checked here: the API server does that.
+fn token(user: &AuthInfo) -> Option<Timestamp> {
+    // The token is not readable on the type itself, so that nobody prints it by chance.
+    let token = serde_json::to_value(user).ok()?["token"].as_str()?.to_owned();
+    let payload = URL_SAFE_NO_PAD.decode(token.trim().split('.').nth(1)?).ok()?;
+    let claims: Value = serde_json::from_slice(&payload).ok()?;
+    Timestamp::from_second(claims["exp"].as_i64()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_that_is_over_is_named() {
+        let payload = URL_SAFE_NO_PAD.encode(br#"{"exp":1767225600}"#);
+        let user: AuthInfo = serde_json::from_value(serde_json::json!({"token": format!("e30.{payload}.x")})).unwrap();
+        let end = Timestamp::from_second(1_767_225_600).unwrap();
+        let second = jiff::SignedDuration::from_secs(1);
+        assert_eq!(expired(&user, end.checked_add(second).unwrap()), Some(("token".to_owned(), end)));
+        assert_eq!(expired(&user, end.checked_sub(second).unwrap()), None);
+    }
+}
