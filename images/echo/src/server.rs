@@ -2,7 +2,7 @@
 
 use std::{
     fmt::Write as _,
-    io,
+    io::{self, Write as _},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -24,7 +24,7 @@ const GRACE: Duration = Duration::from_millis(200);
 /// Serves until SIGTERM (exit code 0) or until told to exit (that code).
 pub(crate) fn serve() -> io::Result<u8> {
     if let Some(code) = number("ECHO_EXIT") {
-        println!("exiting with {code} as ECHO_EXIT says");
+        log(format_args!("exiting with {code} as ECHO_EXIT says"));
         return Ok(code);
     }
     let port = std::env::var("ECHO_PORT").ok().and_then(|p| p.parse::<u16>().ok()).unwrap_or(8080);
@@ -32,7 +32,7 @@ pub(crate) fn serve() -> io::Result<u8> {
     let unready = Arc::new(AtomicBool::new(std::env::var("ECHO_UNREADY").is_ok_and(|v| v == "1")));
     let (exit, exits) = mpsc::channel();
     stop_on_signal(exit.clone())?;
-    println!("{} serves on port {port}", name());
+    log(format_args!("{} serves on port {port}", name()));
     thread::spawn(move || {
         for request in server.incoming_requests() {
             let (unready, exit) = (unready.clone(), exit.clone());
@@ -42,11 +42,16 @@ pub(crate) fn serve() -> io::Result<u8> {
     exits.recv().map_err(io::Error::other)
 }
 
+/// Unlike `println!`, does not panic when the container runtime has closed the pipe.
+fn log(line: std::fmt::Arguments<'_>) {
+    let _closed = writeln!(io::stdout(), "{line}");
+}
+
 fn stop_on_signal(exit: mpsc::Sender<u8>) -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     thread::spawn(move || {
         if signals.forever().next().is_some() {
-            println!("told to stop");
+            log(format_args!("told to stop"));
             thread::sleep(GRACE);
             // The receiver is gone only when the process ends anyhow.
             let _gone = exit.send(0);
@@ -72,7 +77,7 @@ fn answer(request: Request, unready: &AtomicBool, exit: &mpsc::Sender<u8>) {
         _ => {}
     }
     if !is_probe(path, agent(&request)) {
-        println!("{} {url} {code}", request.method());
+        log(format_args!("{} {url} {code}", request.method()));
     }
     let mut response = Response::from_string(text(&request, &url)).with_status_code(code);
     if let Ok(header) = Header::from_bytes("X-Pod", name()) {
