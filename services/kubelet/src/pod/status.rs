@@ -65,12 +65,14 @@ pub fn generate(inputs: &Inputs<'_>) -> PodStatus {
     };
     let inits = view::init_containers(pod);
     let ephemeral = view::ephemeral_containers(pod);
-    status.container_statuses =
-        some(containers(inputs, Role::Regular, &spec(pod).containers, previous.container_statuses.as_deref()));
-    status.init_container_statuses =
-        some(containers(inputs, Role::Init, inits, previous.init_container_statuses.as_deref()));
-    status.ephemeral_container_statuses =
-        some(containers(inputs, Role::Ephemeral, &ephemeral, previous.ephemeral_container_statuses.as_deref()));
+    if !was_rejected(inputs) {
+        status.container_statuses =
+            some(containers(inputs, Role::Regular, &spec(pod).containers, previous.container_statuses.as_deref()));
+        status.init_container_statuses =
+            some(containers(inputs, Role::Init, inits, previous.init_container_statuses.as_deref()));
+        status.ephemeral_container_statuses =
+            some(containers(inputs, Role::Ephemeral, &ephemeral, previous.ephemeral_container_statuses.as_deref()));
+    }
 
     addresses(inputs, &mut status);
     let phase = settle_phase(inputs, phase(inputs, &status));
@@ -83,6 +85,12 @@ pub fn generate(inputs: &Inputs<'_>) -> PodStatus {
     mark_ready(inputs, &mut status);
     status.conditions = Some(conditions::generate(inputs, &status));
     status
+}
+
+/// A Pod that failed admission has no container statuses. Adding some would hide its reason in `kubectl get`.
+fn was_rejected(inputs: &Inputs<'_>) -> bool {
+    let reported = inputs.pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
+    view::phase(inputs.pod) == "Failed" && reported.is_none_or(Vec::is_empty) && inputs.state.containers.is_empty()
 }
 
 fn some<T>(list: Vec<T>) -> Option<Vec<T>> {

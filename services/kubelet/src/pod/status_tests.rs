@@ -231,3 +231,14 @@ fn conditions_of_others_are_kept_and_gates_count() {
     let open = World::default().status(&pod, &running);
     assert_eq!((condition(&open, "Ready").0, condition(&open, "x/y").0), ("True".into(), "True".into()));
 }
+
+#[test]
+fn a_rejected_pod_keeps_its_reason_after_a_kubelet_restart() {
+    let mut pod = pod(json!({"initContainers": [{"name": "i"}], "containers": [{"name": "c"}]}));
+    let previous: PodStatus = serde_json::from_value(json!({"phase": "Failed", "reason": "AppArmor"})).unwrap();
+    pod.status = Some(previous.clone());
+    let world = World { previous, terminal: true, ..World::default() };
+    let status = world.status(&pod, &PodState { sandboxes: vec![], containers: vec![] });
+    assert_eq!((status.phase.as_deref(), status.reason.as_deref()), (Some("Failed"), Some("AppArmor")));
+    assert_eq!((status.container_statuses, status.init_container_statuses), (None, None));
+}
