@@ -61,6 +61,7 @@ pub async fn cleanup(settings: &Settings, places: &Places) -> Result<(), Error> 
         Ok(_) => {
             note(system::set_routes(&BTreeMap::new()).await.map(drop));
             note(refuse_forwarded().await);
+            note(remove_host_port_chains().await);
         }
         Err(error) => note(Err(error)),
     }
@@ -88,6 +89,39 @@ async fn refuse_forwarded() -> Result<(), Error> {
         run(IPTABLES, &["-w", "-D", "FORWARD", &number.to_string()], "").await?;
     }
     Ok(())
+}
+
+/// Removes the chains that the portmap plugin shares between all networks, once no container has a host port.
+async fn remove_host_port_chains() -> Result<(), Error> {
+    let rules = run(IPTABLES, &["-w", "-t", "nat", "-S"], "").await.unwrap_or_default();
+    let commands = host_port_removals(&rules);
+    for command in &commands {
+        run(IPTABLES, &[&["-w", "-t", "nat"], &command[..]].concat(), "").await?;
+    }
+    // portmap's teardown creates this table even for IPv4 Pods.
+    let is_empty = |listing: String| listing.trim() == "table ip6 nat {\n}";
+    if !commands.is_empty() && run(NFT, &["list", "table", "ip6", "nat"], "").await.is_ok_and(is_empty) {
+        run(NFT, &["delete", "table", "ip6", "nat"], "").await?;
+    }
+    Ok(())
+}
+
+/// The iptables arguments that remove those chains, given the output of `iptables -t nat -S`.
+fn host_port_removals(rules: &str) -> Vec<Vec<&str>> {
+    if rules.contains("-N CNI-DN-") {
+        return Vec::new();
+    }
+    // In reverse, so that rules go before their chains.
+    let lines = rules.lines().rev().filter(|line| line.contains(" CNI-HOSTPORT-"));
+    lines
+        .map(|line| {
+            let verb = if line.starts_with("-N") { "-X" } else { "-D" };
+            // Every second piece is a quoted comment.
+            let pieces = line.split('"').zip([false, true].into_iter().cycle());
+            let words = pieces.flat_map(|(piece, quoted)| piece.split(move |c| c == ' ' && !quoted));
+            std::iter::once(verb).chain(words.filter(|word| !word.is_empty()).skip(1)).collect()
+        })
+        .collect()
 }
 
 fn link_exists(name: &str) -> bool {
@@ -121,6 +155,10 @@ async fn detach(record: &Path, settings: &Settings, places: &Places) -> Result<(
             config["cniVersion"] = list["cniVersion"].clone();
             config["name"] = list["name"].clone();
             config["prevResult"] = known["result"].clone();
+            // The directory may have been moved since the configuration was written.
+            if let Some(directory) = config.pointer_mut("/ipam/dataDir") {
+                *directory = settings.ipam_dir.to_string_lossy().into();
+            }
             if known["capabilityArgs"].is_object() {
                 config["runtimeConfig"] = known["capabilityArgs"].clone();
             }
@@ -182,6 +220,15 @@ fn gone(path: &Path, result: std::io::Result<()>) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn host_port_chains_are_removed_only_when_unused() {
+        let rules =
+            "-N CNI-HOSTPORT-MASQ\n-N DOCKER\n-A POSTROUTING -m comment --comment \"a b\" -j CNI-HOSTPORT-MASQ\n";
+        let jump = vec!["-D", "POSTROUTING", "-m", "comment", "--comment", "a b", "-j", "CNI-HOSTPORT-MASQ"];
+        assert_eq!(host_port_removals(rules), [jump, vec!["-X", "CNI-HOSTPORT-MASQ"]]);
+        assert!(host_port_removals(&format!("-N CNI-DN-1\n{rules}")).is_empty());
+    }
 
     #[test]
     fn records_of_one_network() {

@@ -71,7 +71,13 @@ pub async fn enable_forwarding() -> Result<bool, Error> {
     match bridge.exists() {
         true => Ok(switch_on("/proc/sys/net/bridge/bridge-nf-call-iptables")? || forward),
         false => {
-            tracing::debug!("no br_netfilter: Pods of this node do not reach each other through Services");
+            static WARNED: std::sync::Once = std::sync::Once::new();
+            WARNED.call_once(|| {
+                tracing::warn!(
+                    "br_netfilter is not loaded, so Pods cannot reach Pods on this node through a Service; \
+                     run `modprobe br_netfilter` on the host"
+                );
+            });
             Ok(forward)
         }
     }
@@ -163,7 +169,8 @@ pub async fn accept_forwarded(ranges: &[Cidr]) -> Result<bool, Error> {
         Err(Error::Command { .. }) => return Ok(false),
         Err(error) => return Err(error),
     };
-    if !policy.lines().any(|line| line == "-P FORWARD DROP") {
+    let blocking = ["-P FORWARD DROP", "-A FORWARD -j DROP", "-A FORWARD -j REJECT"];
+    if !policy.lines().any(|line| blocking.iter().any(|rule| line.starts_with(rule))) {
         return Ok(false);
     }
     let mut changed = false;

@@ -32,6 +32,18 @@ pub async fn probe() -> Result<(), Error> {
     run(&["list", "tables"], "").await.map(drop)
 }
 
+/// Checks, without changing any rule, that the kernel has the expression that selects a Service's endpoint.
+pub(crate) async fn probe_numgen() -> Result<(), Error> {
+    let script = "add table ip numgen-probe\nadd chain ip numgen-probe c\n\
+                  add rule ip numgen-probe c numgen random mod 2 vmap { 0 : accept, 1 : drop }\n";
+    match run(&["--check", "-f", "-"], script).await {
+        Err(Error::Nft(reason)) => Err(Error::Nft(format!(
+            "Services need the kernel's numgen expression (CONFIG_NFT_NUMGEN; Docker Desktop 4.35 or later): {reason}"
+        ))),
+        result => result.map(drop),
+    }
+}
+
 async fn run(args: &[&str], input: &str) -> Result<String, Error> {
     let output = tool::run("nft", args, input, tool::LIMIT).await.map_err(|error| match error.kind() {
         std::io::ErrorKind::TimedOut => Error::Nft(error.to_string()),

@@ -40,6 +40,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         tracing::info!(table, "rules removed");
         return Ok(());
     }
+    nft::probe_numgen().await?;
     let client = Client::new(Config::from_args(&args.client, "kube-proxy")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     let node_name = args.node_name()?;
