@@ -28,12 +28,12 @@ pub(crate) fn configuration(
     Ok(format!(
         "listen: \"{listen}\"\n\
          tls {{\n  \
-           cert_file: \"{cert}\"\n  key_file: \"{key}\"\n  ca_file: \"{authority}\"\n  \
+           cert_file: {cert}\n  key_file: {key}\n  ca_file: {authority}\n  \
            verify_and_map: true\n  timeout: 5\n\
          }}\n\
          authorization {{\n  users = [\n{users}  ]\n}}\n",
-        cert = cert.display(),
-        key = key.display(),
-        authority = authority.display(),
+        cert = serde_json::to_string(&cert)?,
+        key = serde_json::to_string(&key)?,
+        authority = serde_json::to_string(&authority)?,
     ))
 }

@@ -58,15 +58,16 @@ pub(crate) struct Ended {
     pub(crate) namespaces: BTreeSet<u64>,
 }
 
-/// Ends whatever still runs in the cgroups of an instance's nodes.
+/// Stops the processes left in the cgroups of an instance's nodes: SIGTERM, then SIGKILL after `grace`.
 ///
 /// # Errors
 /// Some cannot be ended.
-pub(crate) fn kill(id: &str) -> anyhow::Result<Ended> {
+pub(crate) fn kill(id: &str, grace: Duration) -> anyhow::Result<Ended> {
     let roots = roots(id);
     let mut ended = Ended::default();
     let mut known = BTreeSet::new();
-    let deadline = Instant::now() + DYING;
+    let force = Instant::now() + grace;
+    let deadline = force + DYING;
     loop {
         let mut running = BTreeSet::new();
         roots.iter().for_each(|root| processes(root, &mut running));
@@ -76,12 +77,17 @@ pub(crate) fn kill(id: &str) -> anyhow::Result<Ended> {
             return Ok(ended);
         }
         if Instant::now() >= deadline {
-            bail!("processes of containers do not end: {running:?}");
+            bail!("container processes did not exit: {running:?}");
         }
         for pid in &running {
             if let Ok(namespace) = fs::metadata(format!("/proc/{pid}/ns/net")) {
                 ended.namespaces.insert(namespace.ino());
             }
+        }
+        if Instant::now() < force {
+            running.into_iter().filter(|pid| known.insert(*pid)).try_for_each(process::terminate)?;
+            std::thread::sleep(POLL);
+            continue;
         }
         // Nothing may make new ones faster than they are ended.
         set(&roots, "freezer.state", "FROZEN");
@@ -150,7 +156,7 @@ mod tests {
             std::thread::sleep(POLL);
         }
         let reaped = std::thread::spawn(move || container.wait());
-        let ended = kill(&id).unwrap();
+        let ended = kill(&id, Duration::ZERO).unwrap();
         assert!(ended.processes >= 2, "{ended:?}");
         assert_eq!(ended.namespaces, [fs::metadata("/proc/self/ns/net").unwrap().ino()].into());
         assert!(inside(&own).iter().all(|pid| !process::runs(*pid)));
@@ -162,7 +168,7 @@ mod tests {
             std::thread::sleep(POLL);
         }
         let reaped = std::thread::spawn(move || stranger.wait());
-        kill(&format!("x{id}")).unwrap();
+        kill(&format!("x{id}"), Duration::from_secs(10)).unwrap();
         reaped.join().unwrap().unwrap();
         while hierarchy().join(&other).exists() {
             assert!(Instant::now() < deadline);

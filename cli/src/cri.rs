@@ -8,11 +8,12 @@ use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use trireme_proto::runtime::v1::{
     Container, ContainerFilter, ContainerState, ContainerStateValue, ListContainersRequest, ListPodSandboxRequest,
-    RemovePodSandboxRequest, StopContainerRequest, StopPodSandboxRequest, runtime_service_client::RuntimeServiceClient,
+    RemovePodSandboxRequest, StopContainerRequest, StopPodSandboxRequest, VersionRequest,
+    runtime_service_client::RuntimeServiceClient,
 };
 
 /// How long a container may take to end after SIGTERM, whatever its Pod gives it: someone waits.
-const GRACE: Duration = Duration::from_secs(10);
+pub(crate) const GRACE: Duration = Duration::from_secs(10);
 /// The annotation of a container with what its Pod gives it, in seconds: the kubelet's, as upstream has it.
 const OWN_GRACE: &str = "io.kubernetes.pod.terminationGracePeriod";
 /// How long the runtime may take besides to stop one Pod, and to say which there are.
@@ -22,6 +23,12 @@ const TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(200);
 /// The largest answer: annotations of many Pods are long. As the kubelet takes it.
 const LARGEST: usize = 16 << 20;
+
+/// Checks that the runtime's CRI service has finished starting and responds.
+pub(crate) async fn ping(socket: &Path) -> anyhow::Result<()> {
+    connect(socket).await?.version(VersionRequest::default()).await?;
+    Ok(())
+}
 
 /// Stops and removes every Pod of the runtime behind `socket`, all at once. Containers are asked to end first: with its
 /// sandbox, a runtime kills them. Images stay.
@@ -41,7 +48,7 @@ pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
         };
         let listed = tokio::time::timeout(PATIENCE, listed).await;
         let (client, pods, running) = listed
-            .with_context(|| format!("no answer in {} s", PATIENCE.as_secs()))
+            .with_context(|| format!("no response within {} s", PATIENCE.as_secs()))
             .flatten()
             .with_context(|| socket.display().to_string())?;
         let mut containers: HashMap<String, Vec<Container>> = HashMap::new();

@@ -3,57 +3,95 @@
 //! It works on what it finds: a part that is dead already, or a state directory that is gone, holds nothing up. Whatever
 //! goes wrong, the rest is done nevertheless, and said at the end.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, anyhow};
+use nix::{
+    errno::Errno,
+    mount::{MntFlags, umount2},
+};
 
 use crate::{
     cgroup, cri,
     faults::Faults,
-    host, lock, process, program,
+    host, lock, multicall, process, program,
     stages::stages,
-    state::{Instance, State},
-    terminal,
+    state::{Instance, RUN, STATE_DIR, State},
+    terminal, up,
 };
 
-/// Which instance.
+/// Directories that containerd and the CNI plugins create outside the state directory, children first.
+const SHARED_DIRECTORIES: [&str; 3] = ["/run/containerd/runc/k8s.io", "/var/lib/cni/results", "/var/lib/cni"];
+
+/// The command line.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Where everything of the instance lies.
-    #[arg(long, default_value = ".trireme")]
+    /// State directory of the cluster.
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     state_dir: PathBuf,
 }
 
-/// Stops it. What is written stays: the next `up` finds everything as it was.
+/// Stops the instance. Its data stays for the next `up`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let existing = State::existing(&options.state_dir);
+    let _lock = existing.as_ref().map(|state| lock::take(state.root())).transpose()?;
+    let absent = if existing.is_some() { "" } else { " (no such directory)" };
+    // The processes of a deleted directory may still be running.
+    let state = existing.map_or_else(|| State::lost(&options.state_dir), Ok)?;
+    let root = terminal::plain(&state.root().display().to_string());
+    terminal::line(match stop(&state)? {
+        0 => format!("No cluster is running in {root}{absent}."),
+        1 => format!("Stopped 1 process of the cluster in {root}{absent}."),
+        count => format!("Stopped {count} processes of the cluster in {root}{absent}."),
+    })
+}
+
+/// Stops the instance, whose lock the caller holds. Returns the number of processes stopped.
+pub(crate) fn stop(state: &State) -> anyhow::Result<usize> {
     let mut faults = Faults::default();
-    let Some(state) = State::existing(&options.state_dir) else {
-        // What ran there may still do so, and its network is this machine's.
-        let state = State::lost(&options.state_dir)?;
-        let strays = faults.note(process::stop_strays(&state)).unwrap_or_default();
-        let killed = clean(&state, None, &mut faults);
-        let gone = format!("there is no {}", options.state_dir.display());
-        faults.note(terminal::line(match strays + killed {
-            0 => format!("nothing runs: {gone}"),
-            count => format!("{gone}; stopped {count} processes of it that still ran"),
-        }));
-        return faults.result();
-    };
-    let _lock = lock::take(state.root())?;
-    let names = process::names(&state)?;
-    // Containers outlive containerd: they are ended while it still runs, and after what would start them again.
-    let (runtimes, others): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|n| n.starts_with("containerd-"));
+    let mut count = process::count(state)?;
+    let former: Vec<State> = process::former_roots(state)?.into_iter().map(State::former).collect();
+    // Containers outlive containerd: stop them while it still runs, but after the kubelet, which would restart them.
+    let (runtimes, others): (Vec<_>, Vec<_>) =
+        process::names(state)?.into_iter().partition(|n| n.starts_with("containerd-"));
     for stage in stages(&others) {
-        faults.note(process::stop(&state, &stage));
+        faults.note(process::stop(state, &stage));
     }
-    end_pods(&state, &runtimes, &mut faults);
-    faults.note(process::stop(&state, &runtimes));
-    let strays = faults.note(process::stop_strays(&state)).unwrap_or_default();
+    // After a move containerd cannot find its files; the containers are stopped through their cgroups instead.
+    if former.is_empty() {
+        end_pods(state, &runtimes, &mut faults);
+    }
+    faults.note(process::stop(state, &runtimes));
     let instance = faults.note(state.instance()).flatten();
-    let killed = clean(&state, instance.as_ref(), &mut faults);
-    let count = names.len() + strays + killed;
-    faults.note(terminal::line(format_args!("stopped {count} processes of {}", state.root().display())));
-    faults.result()
+    let had_nodes = instance.as_ref().map_or_else(|| program::find("nft").is_some(), |known| !known.nodes.is_empty());
+    for location in former.iter().chain([state]) {
+        count += faults.note(process::stop_strays(location)).unwrap_or_default();
+        if host::is_root() {
+            if had_nodes {
+                count += clean(state, location, instance.as_ref(), &mut faults);
+            }
+            faults.note(host::systemd::unregister(location));
+            remove_shared_files(location);
+        }
+    }
+    faults.result().map(|()| count)
+}
+
+/// Releases the host network and, after the last instance, removes the files that all instances share.
+fn remove_shared_files(state: &State) {
+    let run = Path::new(RUN);
+    // Best effort: if the lock is held, another instance is starting and needs them.
+    let Ok(Some(_lock)) = lock::try_take(run) else { return };
+    up::release_host_network(state);
+    if fs::read_dir(run).is_ok_and(|entries| entries.count() == 1) {
+        for directory in SHARED_DIRECTORIES {
+            let _not_empty = fs::remove_dir(directory);
+        }
+        let _absent = fs::remove_file(run.join("lock"));
+    }
 }
 
 /// Ends the Pods of those container runtimes that run, all at once.
@@ -66,23 +104,25 @@ fn end_pods(state: &State, runtimes: &[String], faults: &mut Faults) {
         ends.into_iter().map(|end| end.join().unwrap_or_else(|_| Err(anyhow!("a panic")))).collect()
     });
     for (runtime, ended) in running.into_iter().zip(ended) {
-        faults.note(ended.with_context(|| format!("{runtime} could not end its Pods")));
+        faults.note(ended.with_context(|| format!("{runtime} failed to stop its Pods")));
     }
 }
 
-/// Takes away what an instance may have left on the machine, by its id alone if nothing else is known of it; how many
-/// processes of containers there still were.
-fn clean(state: &State, instance: Option<&Instance>, faults: &mut Faults) -> usize {
-    let id = state.id();
-    let ended = faults.note(cgroup::kill(&id)).unwrap_or_default();
-    if let Some(instance) = instance {
-        clean_agents(state, instance, faults);
+/// Removes what the nodes left on the host while the state directory was at `location`. Returns the number of container
+/// processes that were still running.
+fn clean(state: &State, location: &State, instance: Option<&Instance>, faults: &mut Faults) -> usize {
+    // Never the ID in instance.json: in a copy, that is the original's.
+    let id = location.id();
+    let ended = faults.note(cgroup::kill(&id, cri::GRACE)).unwrap_or_default();
+    let shared = instance.is_some_and(|known| known.id == id && known.nodes.get(&1) == Some(&true));
+    if shared || host::has_link(&format!("trireme-{id}")) {
+        clean_agents(state, &id, faults);
     }
-    faults.note(unmount_below(state));
+    faults.note(unmount_below(&[state.root().join("nodes"), location.root().join("nodes"), location.run()]));
     host::remove(&id, faults);
     host::remove_pod_namespaces(&ended.namespaces, faults);
     cgroup::remove(&id);
-    match fs::remove_dir_all(state.run()) {
+    match fs::remove_dir_all(location.run()) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             faults.note::<()>(Err(error).context("run directory"));
         }
@@ -93,33 +133,28 @@ fn clean(state: &State, instance: Option<&Instance>, faults: &mut Faults) -> usi
 
 /// Has proxy and network agent of the node on this machine's own network remove what they made: they alone know all of
 /// it. Other nodes' goes with their namespaces.
-fn clean_agents(state: &State, instance: &Instance, faults: &mut Faults) {
-    let Ok(programs) = program::folder() else { return };
-    for n in instance.nodes.iter().filter(|(_, shares)| **shares).map(|(n, _)| n) {
-        for (program, arguments) in crate::up::cleanups(state, instance, *n) {
-            let program = programs.join(program);
-            // One that is not there has not run here; what carries the id goes anyhow.
-            if program.exists() {
-                let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-                faults.note(host::run(&program.display().to_string(), &arguments).map(drop));
-            }
-        }
+fn clean_agents(state: &State, id: &str, faults: &mut Faults) {
+    for (service, arguments) in up::cleanups(state, id) {
+        faults.note(multicall::run(service, &arguments));
     }
 }
 
-/// Unmounts what nodes mounted below the state directory and the run directory, the deepest first.
-fn unmount_below(state: &State) -> anyhow::Result<()> {
+/// Unmounts everything below these directories, the deepest first.
+fn unmount_below(directories: &[PathBuf]) -> anyhow::Result<()> {
     let mounts = fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?;
-    let (root, run) = (state.root().display().to_string(), state.run().display().to_string());
     let mut below: Vec<String> = mounts
         .lines()
         .filter_map(|line| line.split(' ').nth(1))
         .map(unescaped)
-        .filter(|path| path.starts_with(&format!("{root}/")) || path.starts_with(&format!("{run}/")))
+        .filter(|path| Path::new(path).parent().is_some_and(|parent| directories.iter().any(|d| parent.starts_with(d))))
         .collect();
     below.sort_by_key(|path| std::cmp::Reverse(path.len()));
     for path in below {
-        host::run("umount", &["-l", &path])?;
+        match umount2(path.as_str(), MntFlags::MNT_DETACH) {
+            // Already unmounted, by propagation or by systemd at shutdown.
+            Err(Errno::EINVAL | Errno::ENOENT) => {}
+            result => result.with_context(|| format!("failed to unmount {path}"))?,
+        }
     }
     Ok(())
 }

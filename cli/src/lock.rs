@@ -1,6 +1,7 @@
 //! One command at a time works on an instance, and one at a time shares out what the machine has once.
 
 use std::fs::{self, File, TryLockError};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -17,12 +18,21 @@ pub(crate) struct Lock {
 /// # Errors
 /// The folder or the lock's file cannot be made.
 pub(crate) fn take(folder: &Path) -> anyhow::Result<Lock> {
-    let (file, taken) = open(folder)?;
-    if !taken {
-        eprintln!("another trireme works on {}: waiting for it", folder.display());
-        file.lock().with_context(|| folder.display().to_string())?;
+    loop {
+        let (file, taken) = open(folder)?;
+        if !taken {
+            eprintln!("waiting for another trireme command to release {}", folder.display());
+            file.lock().with_context(|| folder.display().to_string())?;
+        }
+        if is_linked(&file) {
+            return Ok(Lock { _file: file });
+        }
     }
-    Ok(Lock { _file: file })
+}
+
+/// Whether the previous holder left the file in place; it may delete it.
+fn is_linked(file: &File) -> bool {
+    !file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
 }
 
 /// The same, but none if somebody holds it.
@@ -31,7 +41,7 @@ pub(crate) fn take(folder: &Path) -> anyhow::Result<Lock> {
 /// As [`take`].
 pub(crate) fn try_take(folder: &Path) -> anyhow::Result<Option<Lock>> {
     let (file, taken) = open(folder)?;
-    Ok(taken.then_some(Lock { _file: file }))
+    Ok((taken && is_linked(&file)).then_some(Lock { _file: file }))
 }
 
 /// The lock's file, and whether it could be locked at once.

@@ -1,8 +1,11 @@
 //! Processes of an instance: started apart from the terminal, found again by pid and start time, stopped in order.
 
 use std::{
-    fs,
+    collections::BTreeSet,
+    ffi::OsStr,
+    fmt, fs,
     net::Ipv4Addr,
+    os::unix::ffi::OsStrExt as _,
     os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     process::Stdio,
@@ -25,6 +28,9 @@ use crate::{
 const STOP_GRACE: Duration = Duration::from_secs(20);
 /// In the environment of every process of an instance: its state directory.
 const MARK: &str = "TRIREME_STATE_DIR";
+/// Variables that refer to the caller's session. containerd and runc create temporary files in `XDG_RUNTIME_DIR`, which
+/// is deleted at logout.
+const SESSION_VARIABLES: [&str; 3] = ["XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS", "NOTIFY_SOCKET"];
 /// How often a state is looked at while waiting for it.
 pub(crate) const POLL: Duration = Duration::from_millis(20);
 
@@ -46,7 +52,7 @@ pub(crate) struct Process {
 }
 
 /// How to see that a process serves.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Ready {
     /// `GET http://address:port/readyz` answers 200.
     Http(Ipv4Addr, u16),
@@ -54,8 +60,19 @@ pub(crate) enum Ready {
     Https(u16, PathBuf),
     /// The port takes connections.
     Tcp(u16),
-    /// The socket exists and takes connections.
+    /// A CRI runtime responds on the socket.
     Socket(PathBuf),
+}
+
+impl fmt::Display for Ready {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Http(address, port) => write!(f, "http://{address}:{port}"),
+            Self::Https(port, _) => write!(f, "https://127.0.0.1:{port}"),
+            Self::Tcp(port) => write!(f, "127.0.0.1:{port}"),
+            Self::Socket(path) => write!(f, "{}", path.display()),
+        }
+    }
 }
 
 /// A process as its pid file tells it.
@@ -70,6 +87,8 @@ struct Record {
     /// Files of before this was kept have none.
     #[serde(default)]
     file: Option<File>,
+    #[serde(default)]
+    ready: Option<Ready>,
 }
 
 /// Which file a program is: what is built anew is another one, or the same one changed later.
@@ -112,6 +131,9 @@ impl Process {
             }
             None => program::command(&self.program),
         };
+        for name in SESSION_VARIABLES {
+            command.env_remove(name);
+        }
         command
             .args(&self.arguments)
             .envs(self.environment.iter().map(|(k, v)| (k, v)))
@@ -125,10 +147,16 @@ impl Process {
         let child = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
         let pid = i32::try_from(child.id())?;
         let Some(start) = start_time(pid) else {
-            bail!("{} ended at once; the end of {}:\n{}", self.name, log.display(), self.last_words(state));
+            bail!("{} exited; {}", self.name, self.log_tail(state));
         };
-        let record =
-            Record { pid, start, program: self.program.clone(), arguments: self.arguments.clone(), file: file_started };
+        let record = Record {
+            pid,
+            start,
+            program: self.program.clone(),
+            arguments: self.arguments.clone(),
+            file: file_started,
+            ready: Some(self.ready.clone()),
+        };
         state::write_json(&file(state, &self.name), &record)?;
         Ok(true)
     }
@@ -140,17 +168,18 @@ impl Process {
         match (file.is_some() && arguments != self.arguments, rebuilt) {
             (false, false) => None,
             (true, false) => Some("its flags changed"),
-            (false, true) => Some("its program changed"),
-            (true, true) => Some("its flags and its program changed"),
+            (false, true) => Some("its binary changed"),
+            (true, true) => Some("its flags and its binary changed"),
         }
     }
 
     /// The end of its log, for a message about its failure.
-    pub(crate) fn last_words(&self, state: &State) -> String {
-        let text = fs::read_to_string(state.log(&self.name)).unwrap_or_default();
+    pub(crate) fn log_tail(&self, state: &State) -> String {
+        let log = state.log(&self.name);
+        let text = fs::read_to_string(&log).unwrap_or_default();
         // Of wrong flags the error comes first, and usage below it.
         let lines: Vec<&str> = text.lines().rev().filter(|line| !line.trim().is_empty()).take(6).collect();
-        lines.into_iter().rev().collect::<Vec<_>>().join("\n")
+        format!("last lines of {}:\n{}", log.display(), lines.into_iter().rev().collect::<Vec<_>>().join("\n"))
     }
 }
 
@@ -159,10 +188,51 @@ pub(crate) fn pid(state: &State, name: &str) -> anyhow::Result<Option<i32>> {
     Ok(running(state, name).map(|r| r.pid))
 }
 
+/// The readiness check that was recorded when a process was started.
+pub(crate) fn readiness(state: &State, name: &str) -> Option<Ready> {
+    record(state, name)?.ready
+}
+
+fn record(state: &State, name: &str) -> Option<Record> {
+    // If a power cut left the file unreadable, the process is still found by its mark.
+    state::read_json(&file(state, name)).ok().flatten()
+}
+
 fn running(state: &State, name: &str) -> Option<Record> {
-    // One that a power cut left unreadable names nobody: a process that runs nevertheless is found by its mark.
-    let record: Option<Record> = state::read_json(&file(state, name)).ok().flatten();
-    record.filter(|r| start_time(r.pid) == Some(r.start))
+    record(state, name).filter(|r| start_time(r.pid) == Some(r.start) && !is_foreign(state, name, r.pid))
+}
+
+/// Whether a pid file was copied from another state directory that still owns the process.
+fn is_foreign(state: &State, name: &str, pid: i32) -> bool {
+    if signal::kill(Pid::from_raw(pid), None) == Err(nix::errno::Errno::EPERM) {
+        return true;
+    }
+    let owning = |root: &Path| State::existing(root).filter(|owner| record(owner, name).is_some_and(|r| r.pid == pid));
+    // The path of the open log file follows a rename; the mark does not.
+    let log = fs::read_link(format!("/proc/{pid}/fd/1")).unwrap_or_default();
+    let owner = log.ancestors().nth(2).and_then(owning).or_else(|| owning(&mark(pid)?));
+    owner.is_some_and(|owner| owner.root() != state.root())
+}
+
+/// The state directory that a process was started from.
+fn mark(pid: i32) -> Option<PathBuf> {
+    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let value = environment.split(|b| *b == 0).find_map(|v| v.strip_prefix(MARK.as_bytes())?.strip_prefix(b"="))?;
+    Some(OsStr::from_bytes(value).into())
+}
+
+/// The paths that the state directory had when its running processes were started, if it has moved since.
+pub(crate) fn former_roots(state: &State) -> anyhow::Result<BTreeSet<PathBuf>> {
+    let roots = names(state)?.into_iter().filter_map(|name| mark(running(state, &name)?.pid));
+    Ok(roots.filter(|root| root != state.root()).collect())
+}
+
+/// The pid and start time of every process that was started from `root`, with or without a pid file.
+pub(crate) fn started_from(root: &Path) -> anyhow::Result<Vec<(i32, u64)>> {
+    let own = i32::try_from(std::process::id())?;
+    let pids = fs::read_dir("/proc").context("/proc")?.flatten().filter_map(|e| e.file_name().to_str()?.parse().ok());
+    let marked = pids.filter(|pid| *pid != own && mark(*pid).as_deref() == Some(root));
+    Ok(marked.filter_map(|pid| Some((pid, start_time(pid)?))).collect())
 }
 
 /// The service of a process: its name without the number.
@@ -229,16 +299,7 @@ pub(crate) fn stop(state: &State, names: &[String]) -> anyhow::Result<()> {
 
 /// Ends processes of the instance that no pid file names: those of an `up` that was killed before it wrote one. How many.
 pub(crate) fn stop_strays(state: &State) -> anyhow::Result<usize> {
-    let mark = [MARK.as_bytes(), b"=", state.root().as_os_str().as_encoded_bytes()].concat();
-    let (mut strays, own) = (Vec::new(), i32::try_from(std::process::id())?);
-    for entry in fs::read_dir("/proc").context("/proc")? {
-        let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
-        // Another user's, or gone by now.
-        let Ok(environment) = fs::read(format!("/proc/{pid}/environ")) else { continue };
-        if pid != own && environment.split(|b| *b == 0).any(|variable| variable == mark) {
-            strays.extend(start_time(pid).map(|start| (pid, start)));
-        }
-    }
+    let strays = started_from(state.root())?;
     let runs = |(pid, start): &&(i32, u64)| start_time(*pid) == Some(*start);
     for (pid, _) in &strays {
         // A shim without its containerd has nothing to put in order, and takes no SIGTERM.
@@ -263,6 +324,11 @@ pub(crate) fn runs(pid: i32) -> bool {
     start_time(pid).is_some()
 }
 
+/// Sends SIGTERM.
+pub(crate) fn terminate(pid: i32) -> anyhow::Result<()> {
+    signal(pid, Signal::SIGTERM)
+}
+
 /// Ends a process at once.
 pub(crate) fn kill(pid: i32) -> anyhow::Result<()> {
     signal(pid, Signal::SIGKILL)
@@ -271,7 +337,7 @@ pub(crate) fn kill(pid: i32) -> anyhow::Result<()> {
 fn signal(pid: i32, signal: Signal) -> anyhow::Result<()> {
     match signal::kill(Pid::from_raw(pid), signal) {
         Ok(()) | Err(nix::errno::Errno::ESRCH) => Ok(()),
-        Err(e) => Err(e).with_context(|| format!("cannot end process {pid}")),
+        Err(e) => Err(e).with_context(|| format!("failed to signal process {pid}")),
     }
 }
 
@@ -331,8 +397,8 @@ mod tests {
         assert_eq!(sleeper(&program, "601").changed(&state), Some("its flags changed"));
         fs::copy("/bin/sleep", folder.path().join("new")).unwrap();
         fs::rename(folder.path().join("new"), &program).unwrap();
-        assert_eq!(started.changed(&state), Some("its program changed"));
-        assert_eq!(sleeper(&program, "601").changed(&state), Some("its flags and its program changed"));
+        assert_eq!(started.changed(&state), Some("its binary changed"));
+        assert_eq!(sleeper(&program, "601").changed(&state), Some("its flags and its binary changed"));
         fs::remove_file(&program).unwrap();
         assert_eq!(started.changed(&state), None, "there is nothing to start in its place");
         stop(&state, &names(&state).unwrap()).unwrap();
@@ -353,6 +419,24 @@ mod tests {
     }
 
     #[test]
+    fn processes_belong_to_a_moved_directory_but_not_to_a_copy() {
+        let directory = tempfile::tempdir().unwrap();
+        let [original, copy, moved] = ["a", "b", "c"].map(|name| State::open(&directory.path().join(name)).unwrap());
+        sleeper("/bin/sleep", "600").start(&original).unwrap();
+        fs::create_dir(copy.pids()).unwrap();
+        fs::copy(file(&original, "sleeper"), file(&copy, "sleeper")).unwrap();
+        let counts = || [&original, &copy, &moved].map(|state| count(state).unwrap());
+        assert_eq!(counts(), [1, 0, 0]);
+        fs::rename(original.root(), moved.root()).unwrap();
+        assert_eq!(counts(), [0, 0, 1]);
+        assert_eq!(former_roots(&moved).unwrap(), [original.root().to_owned()].into());
+        // A move to another file system is a copy and a deletion.
+        fs::remove_dir_all(moved.root()).unwrap();
+        assert_eq!(counts(), [0, 1, 0]);
+        stop(&copy, &names(&copy).unwrap()).unwrap();
+    }
+
+    #[test]
     fn a_pid_that_is_another_process_now_is_not_ours() {
         let folder = tempfile::tempdir().unwrap();
         let state = State::open(folder.path()).unwrap();
@@ -363,6 +447,7 @@ mod tests {
             program: "/x".into(),
             arguments: vec![],
             file: None,
+            ready: None,
         };
         state::write_json(&file(&state, "old"), &record).unwrap();
         assert_eq!(pid(&state, "old").unwrap(), None);

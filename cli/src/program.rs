@@ -1,4 +1,4 @@
-//! Programs: where ours are, where others are looked for, and which Debian package brings one that is missing.
+//! Finding external programs, and naming the package of one that is missing.
 
 use std::{
     env,
@@ -7,31 +7,23 @@ use std::{
     process::Command,
 };
 
-use anyhow::Context as _;
-
 /// Where Debian has programs. A user's PATH, and that of `su` or a service manager, often leaves administrators' out.
 const FOLDERS: [&str; 6] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
-/// The Debian package of each program that we or our services run.
+/// The package of each program that we or our services run.
 const PACKAGES: &[(&str, &str)] = &[
     ("nats-server", "nats-server"),
-    ("containerd", "containerd"),
-    ("ctr", "containerd"),
-    ("runc", "runc"),
-    ("mount", "mount"),
-    ("umount", "mount"),
+    ("containerd", "containerd, or containerd.io with Docker CE"),
+    ("ctr", "containerd, or containerd.io with Docker CE"),
+    ("runc", "runc, or containerd.io with Docker CE"),
+    ("mount", "mount or util-linux"),
+    ("umount", "mount or util-linux"),
     ("nsenter", "util-linux"),
-    ("ip", "iproute2"),
-    ("arping", "iputils-arping"),
+    ("ip", "iproute2 or iproute"),
+    ("arping", "iputils-arping or iputils"),
     ("nft", "nftables"),
-    ("conntrack", "conntrack"),
+    ("conntrack", "conntrack or conntrack-tools"),
 ];
-
-/// The folder of our own programs: where this one is.
-pub(crate) fn folder() -> anyhow::Result<PathBuf> {
-    let this = env::current_exe().context("cannot tell where this program is")?;
-    this.parent().map(Path::to_owned).context("this program is in no folder")
-}
 
 /// A program to be run. It, and what it runs itself, is looked for in PATH and in Debian's folders.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
@@ -48,7 +40,7 @@ pub(crate) fn find(program: &str) -> Option<PathBuf> {
 /// That a program is not there, and how to get it.
 pub(crate) fn missing(program: &str) -> String {
     let package = PACKAGES.iter().find(|(name, _)| *name == program).map(|(_, package)| package);
-    let remedy = package.map(|package| format!(": apt-get install {package}")).unwrap_or_default();
+    let remedy = package.map(|package| format!(" (package {package})")).unwrap_or_default();
     format!("{program} is not installed{remedy}")
 }
 
@@ -78,8 +70,8 @@ mod tests {
 
     #[test]
     fn what_is_missing_is_said_with_its_package() {
-        assert_eq!(missing("nft"), "nft is not installed: apt-get install nftables");
-        assert_eq!(missing("conntrack"), "conntrack is not installed: apt-get install conntrack");
+        assert_eq!(missing("nft"), "nft is not installed (package nftables)");
+        assert_eq!(missing("runc"), "runc is not installed (package runc, or containerd.io with Docker CE)");
         assert_eq!(missing("kubectl"), "kubectl is not installed");
     }
 }

@@ -1,117 +1,100 @@
-//! Waiting until a process serves.
+//! Readiness checks, and waiting for them to pass.
 
-use std::{
-    os::unix::net::UnixStream,
-    path::Path,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty};
-use hyper_util::rt::TokioIo;
-use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use tokio::net::TcpStream;
 
 use crate::{
+    cri,
     process::{self, POLL, Process, Ready},
+    request,
     state::State,
 };
 
-/// One attempt may take this long.
-const ATTEMPT: Duration = Duration::from_secs(2);
+/// The timeout of one check.
+pub(crate) const ATTEMPT: Duration = Duration::from_secs(2);
 
-/// Waits until `process` serves, at most `patience`. It may wait for one of `started` itself: if one of those ends,
-/// that one is at fault.
-///
-/// # Errors
-/// One of them ended, or `process` does not serve in time: with the last lines of its log.
+/// Waits until `process` is ready. It may depend on any of `started`, so the wait fails as soon as one of them exits.
 pub(crate) async fn wait(
     process: &Process,
     started: &[&Process],
     state: &State,
-    patience: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<()> {
-    let deadline = Instant::now() + patience;
-    loop {
-        let attempt = tokio::time::timeout(ATTEMPT, serves(&process.ready)).await;
-        let said = match attempt {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(e)) => format!("{e:#}"),
-            Err(_) => "no answer".to_owned(),
-        };
-        all_run(started, state)?;
-        if Instant::now() >= deadline {
-            bail!(
-                "{} does not serve after {} s ({said}); the end of {}:\n{}",
-                process.name,
-                patience.as_secs(),
-                state.log(&process.name).display(),
-                process.last_words(state)
-            );
-        }
-        tokio::time::sleep(POLL).await;
+    let ready = until(&process.name, started, state, timeout, async || check(&process.ready).await).await;
+    match ready {
+        Err(error) if all_run(started, state).is_ok() => bail!("{error:#}; {}", process.log_tail(state)),
+        ready => ready,
     }
 }
 
-/// That each of these runs.
-///
-/// # Errors
-/// One has ended: with the last lines of its log.
+/// Polls `check` until it passes, the timeout expires or one of `started` exits.
+pub(crate) async fn until(
+    what: &str,
+    started: &[&Process],
+    state: &State,
+    timeout: Duration,
+    check: impl AsyncFn() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    loop {
+        all_run(started, state)?;
+        let Err(error) = check().await else { return Ok(()) };
+        ensure!(begun.elapsed() < timeout, "{what} is not ready after {} s: {error:#}", timeout.as_secs());
+        // Back off, so that polling does not starve a slow machine.
+        tokio::time::sleep((begun.elapsed() / 20).clamp(POLL, POLL * 25)).await;
+    }
+}
+
+/// Checks that none of the processes has exited.
 pub(crate) fn all_run(started: &[&Process], state: &State) -> anyhow::Result<()> {
-    for started in started {
-        if process::pid(state, &started.name)?.is_none() {
-            let log = state.log(&started.name);
-            bail!("{} ended; the end of {}:\n{}", started.name, log.display(), started.last_words(state));
-        }
+    for process in started {
+        ensure!(process::pid(state, &process.name)?.is_some(), "{} exited; {}", process.name, process.log_tail(state));
     }
     Ok(())
 }
 
-async fn serves(ready: &Ready) -> anyhow::Result<()> {
-    match ready {
-        Ready::Tcp(port) => TcpStream::connect(("127.0.0.1", *port)).await.map(|_| ()).map_err(Into::into),
-        Ready::Socket(path) => UnixStream::connect(path).map(|_| ()).map_err(Into::into),
-        Ready::Http(address, port) => {
-            let stream = TcpStream::connect((*address, *port)).await?;
-            get(TokioIo::new(stream), "", "/readyz").await.map(|_| ())
-        }
-        Ready::Https(port, authority) => get_https(*port, authority, "", "/readyz").await.map(|_| ()),
-    }
+/// Runs one readiness check.
+pub(crate) async fn check(ready: &Ready) -> anyhow::Result<()> {
+    let attempt = async {
+        let readyz = http::Request::get("/readyz").body(Bytes::new())?;
+        let response = match ready {
+            Ready::Tcp(port) => return Ok(TcpStream::connect(("127.0.0.1", *port)).await.map(drop)?),
+            Ready::Socket(path) => return cri::ping(path).await,
+            Ready::Http(address, port) => request::send(TcpStream::connect((*address, *port)).await?, readyz).await?,
+            Ready::Https(port, ca) => request::send(request::connect_tls(*port, ca).await?, readyz).await?,
+        };
+        let body = String::from_utf8_lossy(response.body());
+        let failed: Vec<&str> = body.lines().filter(|line| !line.starts_with("[+]")).collect();
+        ensure!(response.status().is_success(), "/readyz: {}: {}", response.status(), failed.join("; "));
+        Ok(())
+    };
+    tokio::time::timeout(ATTEMPT, attempt).await.ok().context("no response")?
 }
 
-/// `GET https://127.0.0.1:port/path` under an authority, with a bearer token unless it is empty.
-///
-/// # Errors
-/// No connection, a certificate of another authority, or a status other than 2xx.
-pub(crate) async fn get_https(port: u16, authority: &Path, token: &str, path: &str) -> anyhow::Result<Bytes> {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(authority).context("authority")?)?;
-    let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    let stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    let name = ServerName::try_from("127.0.0.1")?;
-    let stream = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
-    get(TokioIo::new(stream), token, path).await
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-async fn get<T>(io: T, token: &str, path: &str) -> anyhow::Result<Bytes>
-where
-    T: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
-{
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await?;
-    let driver = tokio::spawn(connection);
-    let mut request = http::Request::get(path).header("host", "localhost");
-    if !token.is_empty() {
-        request = request.header("authorization", format!("Bearer {token}"));
+    #[tokio::test]
+    async fn waiting_stops_when_a_process_exits() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(directory.path()).unwrap();
+        let sleeper = Process {
+            name: "kubelet-1".into(),
+            program: "/bin/sleep".into(),
+            arguments: vec!["600".into()],
+            environment: vec![],
+            namespace: None,
+            ready: Ready::Tcp(1),
+        };
+        sleeper.start(&state).unwrap();
+        all_run(&[&sleeper], &state).unwrap();
+        process::kill(process::pid(&state, "kubelet-1").unwrap().unwrap()).unwrap();
+        let waited = until("node-1", &[&sleeper], &state, Duration::from_secs(20), async || bail!("not yet")).await;
+        let (error, log) = (waited.unwrap_err().to_string(), state.log("kubelet-1").display().to_string());
+        assert!(error.starts_with("kubelet-1 exited") && error.contains(&log), "{error}");
     }
-    let request = request.body(Empty::<Bytes>::new())?;
-    let response = sender.send_request(request).await?;
-    let status = response.status();
-    let body = response.into_body().collect().await?.to_bytes();
-    driver.abort();
-    if !status.is_success() {
-        bail!("{path}: {status}: {}", String::from_utf8_lossy(&body));
-    }
-    Ok(body)
 }

@@ -11,7 +11,7 @@ use crate::process::{Process, service};
 pub(crate) struct Setting {
     pub(crate) service: String,
     pub(crate) flag: String,
-    value: String,
+    pub(crate) value: String,
 }
 
 impl FromStr for Setting {

@@ -7,7 +7,7 @@ pub(crate) fn stages(names: &[String]) -> [Vec<String>; 3] {
     for name in names {
         let stage = match name.as_str() {
             "apiserver" => 1,
-            "nats" => 2,
+            "nats" | "relay" => 2,
             name if name.starts_with("store-") => 2,
             _ => 0,
         };

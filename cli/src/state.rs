@@ -3,9 +3,12 @@
 //! ```text
 //! kubeconfig          the administrator's
 //! ports.json          which port is whose
-//! instance.json       id, network, nodes, the arguments of the last `up`
+//! instance.json       id, network, nodes
+//! store.json          the store's cluster token and peer URLs
 //! pki/                keys, certificates, kubeconfigs of components
 //! data/<service>/     one folder a service, owned by it
+//! libexec/            links to the trireme binary, named after the services
+//! loaded-images/      archives from `trireme image load`
 //! logs/<process>.log
 //! pids/<process>.json
 //! nodes/<node>/       containerd, CNI configuration, kubelet of a node
@@ -24,6 +27,11 @@ use std::{
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+
+/// The default state directory.
+pub(crate) const STATE_DIR: &str = ".trireme";
+/// Runtime files of all instances on this host.
+pub(crate) const RUN: &str = "/run/trireme";
 
 /// The state directory.
 #[derive(Debug, Clone)]
@@ -94,7 +102,7 @@ impl State {
             // The store's data and the Pods' volumes are nobody else's to read.
             fs::set_permissions(root, fs::Permissions::from_mode(0o700))
         };
-        make().with_context(|| format!("cannot make the state directory {}", root.display()))?;
+        make().with_context(|| format!("failed to create the state directory {}", root.display()))?;
         Ok(Self { root: root.canonicalize().with_context(|| root.display().to_string())? })
     }
 
@@ -110,6 +118,11 @@ impl State {
         let above = root.ancestors().skip(1).find_map(|a| Some((a.canonicalize().ok()?, root.strip_prefix(a).ok()?)));
         let root = above.map(|(above, below)| above.join(below)).unwrap_or_else(|| root.clone());
         Ok(Self { root })
+    }
+
+    /// The directory's location before it was moved, exactly as it was recorded.
+    pub(crate) fn former(root: PathBuf) -> Self {
+        Self { root }
     }
 
     pub(crate) fn root(&self) -> &Path {
@@ -128,8 +141,12 @@ impl State {
         self.root.join("data").join(service)
     }
 
+    pub(crate) fn logs(&self) -> PathBuf {
+        self.root.join("logs")
+    }
+
     pub(crate) fn log(&self, process: &str) -> PathBuf {
-        self.root.join("logs").join(format!("{process}.log"))
+        self.logs().join(format!("{process}.log"))
     }
 
     pub(crate) fn pids(&self) -> PathBuf {
@@ -142,10 +159,10 @@ impl State {
 
     /// Sockets and what else does not outlive a boot; short, as the path of a socket must be.
     pub(crate) fn run(&self) -> PathBuf {
-        PathBuf::from("/run/trireme").join(self.id())
+        PathBuf::from(RUN).join(self.id())
     }
 
-    /// The instance's id: of the state directory's path.
+    /// The instance's ID, derived from its path. It names host resources only; stored data must not depend on it.
     pub(crate) fn id(&self) -> String {
         let digest = Sha256::digest(self.root.as_os_str().as_encoded_bytes());
         digest.iter().take(3).map(|b| format!("{b:02x}")).collect()
@@ -181,12 +198,17 @@ pub(crate) fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> anyhow::
 
 /// Writes a value so that the file is there whole or not at all, after a power cut too.
 pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> anyhow::Result<()> {
-    let temporary = path.with_extension("new");
     let mut bytes = serde_json::to_vec_pretty(value)?;
     bytes.push(b'\n');
+    write_atomically(path, &bytes)
+}
+
+/// Replaces a file atomically and durably.
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+    let temporary = path.with_extension("new");
     let write = || -> io::Result<()> {
         let mut file = fs::File::create(&temporary)?;
-        file.write_all(&bytes)?;
+        file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
         path.parent().map_or(Ok(()), |folder| fs::File::open(folder)?.sync_all())

@@ -8,16 +8,17 @@ use std::{
 use anyhow::Context as _;
 use sha2::{Digest as _, Sha256};
 
-use super::CNI_PLUGINS;
+/// Where containerd 2 looks for registry configuration by default; 1.x has no default.
+const REGISTRY_DIRECTORIES: [&str; 2] = ["/etc/containerd/certs.d", "/etc/docker/certs.d"];
 
 /// What the user says of the nodes' containerd.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct Containerd {
-    /// The folder that says where images of a registry come from: `HOST/hosts.toml` in it, as containerd's documentation
-    /// has it. Those files are read at each pull.
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory of registry mirrors and CAs, laid out as containerd's certs.d: HOST/hosts.toml or HOST/ca.crt
+    /// [default: /etc/containerd/certs.d, then /etc/docker/certs.d].
+    #[arg(long, value_name = "DIR")]
     pub(crate) registry_hosts: Option<PathBuf>,
-    /// A handler for RuntimeClasses beside `runc`: `kata=io.containerd.kata.v2`. May be repeated.
+    /// Additional RuntimeClass handler, such as kata=io.containerd.kata.v2. Repeatable.
     #[arg(long, value_name = "NAME=TYPE")]
     pub(crate) runtime_handler: Vec<Handler>,
 }
@@ -42,21 +43,27 @@ impl FromStr for Handler {
             return Err(wanted());
         }
         if name == "runc" {
-            return Err("runc is there already".to_owned());
+            return Err("the runc handler is built in".to_owned());
         }
         Ok(Self { name: name.to_owned(), shim: shim.to_owned() })
     }
 }
 
 impl Containerd {
-    /// What the user's words add to the configuration.
-    fn added(&self) -> anyhow::Result<String> {
-        let mut text = String::new();
-        if let Some(folder) = &self.registry_hosts {
-            let folder = std::path::absolute(folder).with_context(|| folder.display().to_string())?;
-            let folder = folder.display();
-            text += &format!("\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = \"{folder}\"\n");
+    /// The directories that containerd searches for a registry's configuration.
+    pub(crate) fn registry_directories(&self) -> Vec<PathBuf> {
+        match &self.registry_hosts {
+            Some(list) => std::env::split_paths(list).collect(),
+            None => REGISTRY_DIRECTORIES.map(PathBuf::from).into(),
         }
+    }
+
+    /// The part of the configuration that depends on the command line.
+    fn added(&self) -> anyhow::Result<String> {
+        let directories: Result<Vec<_>, _> = self.registry_directories().iter().map(std::path::absolute).collect();
+        let path = std::env::join_paths(directories.context("--registry-hosts")?).context("--registry-hosts")?;
+        let path = toml_string(path.as_ref())?;
+        let mut text = format!("\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = {path}\n");
         for Handler { name, shim } in &self.runtime_handler {
             let table = format!("plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.\"{name}\"");
             anyhow::ensure!(!text.contains(&format!("[{table}]")), "--runtime-handler names {name} twice");
@@ -69,14 +76,14 @@ impl Containerd {
     /// words from others: so other words are other flags of the process, and it is started anew.
     pub(crate) fn configuration(&self, node: &Node<'_>) -> anyhow::Result<(String, String)> {
         let added = self.added()?;
-        let name = match added.as_str() {
-            "" => "config.toml".to_owned(),
-            added => {
+        let name = match self.registry_hosts.is_none() && self.runtime_handler.is_empty() {
+            true => "config.toml".to_owned(),
+            false => {
                 let digest = Sha256::digest(added.as_bytes());
                 format!("config-{}.toml", digest.iter().take(3).map(|b| format!("{b:02x}")).collect::<String>())
             }
         };
-        Ok((name, node.configuration() + &added))
+        Ok((name, node.configuration()? + &added))
     }
 }
 
@@ -90,45 +97,78 @@ pub(crate) struct Node<'a> {
     pub(crate) cni: &'a Path,
     /// The port that the streams of `exec` and the like go through.
     pub(crate) stream: u16,
+    /// The CNI binaries.
+    pub(crate) cni_plugins: &'a Path,
+    /// Use AppArmor if containerd finds it on the host.
+    pub(crate) apparmor: bool,
+    /// overlayfs works below `root`.
+    pub(crate) overlay: bool,
+    /// Negative OOM scores are permitted.
+    pub(crate) lower_oom_score: bool,
+}
+
+/// A path as a TOML basic string, which has JSON's escapes but also forbids a literal DEL.
+fn toml_string(path: &Path) -> anyhow::Result<String> {
+    Ok(serde_json::to_string(path).with_context(|| path.display().to_string())?.replace('\x7f', "\\u007f"))
 }
 
 impl Node<'_> {
-    fn configuration(&self) -> String {
-        format!(
+    /// Format 2, which containerd 1.6 and 1.7 read and 2.x migrates. Each ignores the settings that it does not know.
+    fn configuration(&self) -> anyhow::Result<String> {
+        Ok(format!(
             r#"version = 2
-root = "{root}"
-state = "{state}"
+root = {root}
+state = {state}
+oom_score = {oom_score}
 disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.tracing.processor.v1.otlp", "io.containerd.internal.v1.tracing", "io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.zfs", "io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.devmapper"]
 
 [grpc]
-address = "{socket}"
+address = {socket}
 
 [ttrpc]
-address = "{socket}.ttrpc"
+address = {ttrpc}
+
+# Every containerd on the host would claim the same NRI socket.
+[plugins."io.containerd.nri.v1.nri"]
+disable = true
+
+# Pull as 1.x does, without the transfer service, which has separate snapshotter and registry settings.
+[plugins."io.containerd.cri.v1.images"]
+use_local_image_pull = true
 
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "trireme.local/pause:1"
-disable_apparmor = true
-restrict_oom_score_adj = true
+disable_apparmor = {disable_apparmor}
+restrict_oom_score_adj = {restrict_oom_score}
+enable_unprivileged_ports = true
+enable_unprivileged_icmp = true
+image_pull_progress_timeout = "5m0s"
 stream_server_address = "127.0.0.1"
 stream_server_port = "{stream}"
 
 [plugins."io.containerd.grpc.v1.cri".cni]
-bin_dir = "{CNI_PLUGINS}"
-conf_dir = "{cni}"
+bin_dir = {cni_plugins}
+conf_dir = {cni}
 
 [plugins."io.containerd.grpc.v1.cri".containerd]
+snapshotter = "{snapshotter}"
 default_runtime_name = "runc"
 
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
 runtime_type = "io.containerd.runc.v2"
 "#,
-            root = self.root.display(),
-            state = self.socket.with_extension("").display(),
-            socket = self.socket.display(),
+            root = toml_string(self.root)?,
+            state = toml_string(&self.socket.with_extension(""))?,
+            socket = toml_string(self.socket)?,
+            ttrpc = toml_string(&self.socket.with_added_extension("ttrpc"))?,
             stream = self.stream,
-            cni = self.cni.display(),
-        )
+            cni = toml_string(self.cni)?,
+            cni_plugins = toml_string(self.cni_plugins)?,
+            disable_apparmor = !self.apparmor,
+            restrict_oom_score = !self.lower_oom_score,
+            oom_score = if self.lower_oom_score { -999 } else { 0 },
+            snapshotter = if self.overlay { "overlayfs" } else { "native" },
+        ))
     }
 }
 
@@ -138,7 +178,30 @@ mod tests {
 
     fn configuration(containerd: &Containerd) -> (String, String) {
         let [root, socket, cni] = ["/n/root", "/run/c.sock", "/n/cni"].map(Path::new);
-        containerd.configuration(&Node { root, socket, cni, stream: 10_011 }).unwrap()
+        let node = Node {
+            root,
+            socket,
+            cni,
+            cni_plugins: cni,
+            stream: 10_011,
+            apparmor: true,
+            overlay: true,
+            lower_oom_score: true,
+        };
+        containerd.configuration(&node).unwrap()
+    }
+
+    #[test]
+    fn a_capable_host_gets_apparmor_and_oom_protection() {
+        let (_, text) = configuration(&Containerd::default());
+        for setting in ["disable_apparmor = false", "restrict_oom_score_adj = false", "oom_score = -999"] {
+            assert!(text.lines().any(|line| line == setting), "{setting}: {text}");
+        }
+    }
+
+    #[test]
+    fn paths_are_escaped() {
+        assert_eq!(toml_string(Path::new("/a\"b\\c\n\x7f")).unwrap(), r#""/a\"b\\c\n\u007f""#);
     }
 
     #[test]
@@ -152,7 +215,7 @@ mod tests {
         };
         let (name, text) = configuration(&said);
         assert_ne!(name, plain);
-        let added = text.strip_prefix(&base).unwrap();
+        let added = text.strip_prefix(base.strip_suffix(&Containerd::default().added().unwrap()).unwrap()).unwrap();
         assert_eq!(
             added,
             r#"

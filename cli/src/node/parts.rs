@@ -9,21 +9,28 @@ use std::{
 use anyhow::Context as _;
 use trireme_pki::Pair;
 
-use super::containerd::{self, Containerd};
+use super::{
+    containerd::{self, Containerd},
+    features,
+};
 use crate::{
     process::{Process, Ready},
     program,
 };
 
-/// Where Debian's package puts the CNI plugins.
-pub(crate) const CNI_PLUGINS: &str = "/usr/lib/cni";
 /// The range of all Pods.
 const PODS: &str = "--cluster-cidr=10.244.0.0/16";
+
+/// Without plugins a node can still run host-network Pods; the network agent reports what is missing.
+fn cni_plugins() -> PathBuf {
+    features::cni_directory().unwrap_or_else(|| features::CNI_DIRECTORIES[0].into())
+}
 
 /// What says which things on the node are the network agent's: for one whose folders are below `folder`.
 pub(crate) fn network_flags(folder: &Path, instance: &str) -> Vec<String> {
     vec![
         format!("--cni-conf-dir={}", folder.join("cni").display()),
+        format!("--cni-bin-dir={}", cni_plugins().display()),
         format!("--ipam-dir={}", folder.join("ipam").display()),
         format!("--instance={instance}"),
         PODS.to_owned(),
@@ -54,6 +61,8 @@ pub(crate) struct Parts {
     pub(crate) ports: Ports,
     /// What the user says of containerd.
     pub(crate) containerd: Containerd,
+    /// Whether containerd uses AppArmor where the host has it. A node in a container must not load profiles.
+    pub(crate) apparmor: bool,
     /// Flags of every service.
     pub(crate) common: Vec<String>,
     /// How the kubelet reaches the API server.
@@ -94,8 +103,20 @@ impl Parts {
         for folder in [Some(folder.as_path()), Some(cni.as_path()), self.socket.parent()].into_iter().flatten() {
             fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
         }
-        let node =
-            containerd::Node { root: &folder.join("root"), socket: &self.socket, cni: &cni, stream: self.ports.stream };
+        let overlay = features::supports_overlay(&folder).context("failed to probe for overlayfs")?;
+        if !overlay {
+            eprintln!("warning: overlayfs is unavailable in {}; using the slower native snapshotter", folder.display());
+        }
+        let node = containerd::Node {
+            root: &folder.join("root"),
+            socket: &self.socket,
+            cni: &cni,
+            cni_plugins: &cni_plugins(),
+            stream: self.ports.stream,
+            apparmor: self.apparmor,
+            overlay,
+            lower_oom_score: features::can_lower_oom_score(),
+        };
         let (name, text) = self.containerd.configuration(&node)?;
         let config = folder.join(name);
         fs::write(&config, text).with_context(|| config.display().to_string())?;
@@ -114,7 +135,6 @@ impl Parts {
         let mut arguments = self.proxy_client.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
-            format!("--cni-bin-dir={CNI_PLUGINS}"),
             format!("--health-bind-address={}:{port}", self.pages),
         ]);
         arguments.extend(network_flags(&self.folder, &self.instance));

@@ -1,45 +1,129 @@
-//! Applying the examples, as a user would.
+//! Applies the built-in example, or the manifests given with `--examples`.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
-use anyhow::bail;
+use anyhow::{Context as _, ensure};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
 
-use super::options::Options;
-use crate::{host, program, state::Instance};
+use super::options::{Options, Part};
+use crate::{
+    admin::{self, Admin},
+    manifests,
+    process::POLL,
+};
 
-/// The folder to apply, if any: once in an instance's life, since what the user does to them afterwards is meant; later
-/// only if asked.
-///
-/// # Errors
-/// They cannot be applied: the folder that was asked for is not there, or kubectl.
-pub(crate) fn wanted(options: &Options, instance: Option<&Instance>) -> anyhow::Result<Option<PathBuf>> {
-    let folder = match &options.examples {
-        Some(asked) if !asked.is_dir() => bail!("there are no examples in {}", asked.display()),
-        Some(asked) => asked.clone(),
-        None if options.no_examples || instance.is_some_and(|known| known.was_up) => return Ok(None),
-        None => PathBuf::from("examples"),
+const WEB: &[u8] = include_bytes!("../../../examples/web.yaml");
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// How long a new custom resource kind or a namespace's default ServiceAccount may take to appear.
+const SETTLE: Duration = Duration::from_secs(10);
+/// The characters to escape in a path segment.
+const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
+
+/// The objects to apply. The built-in example is applied unasked only on the `first` full start, so that later changes
+/// to it are preserved.
+pub(super) fn wanted(options: &Options, first: bool) -> anyhow::Result<Vec<Value>> {
+    let has_api = options.parts().contains(&Part::Apiserver);
+    ensure!(options.examples.is_none() || has_api, "--examples needs the API server; add it to --only");
+    let local = Path::new("examples");
+    let objects = match &options.examples {
+        Some(Some(path)) => manifests::read(path).context("--examples")?,
+        Some(None) if local.is_dir() => manifests::read(local).context("--examples")?,
+        None if options.no_examples || !first => return Ok(Vec::new()),
+        _ => manifests::parse("examples/web.yaml", WEB)?,
     };
-    if folder.is_dir() && program::find("kubectl").is_none() {
-        bail!("kubectl is not installed: run `cargo xtask setup`, or leave the examples out with --no-examples");
+    ensure!(!objects.is_empty(), "--examples: the manifests contain no objects");
+    for object in &objects {
+        let metadata = &object["metadata"];
+        ensure!(!text(&metadata["name"]).is_empty(), "--examples: a {} has no metadata.name", text(&object["kind"]));
+        let is_valid = matches!(metadata["annotations"], Value::Null | Value::Object(_))
+            && matches!(metadata["namespace"], Value::Null | Value::String(_));
+        ensure!(is_valid, "--examples: {}: the namespace must be a string and annotations a map", name(object));
     }
-    Ok(folder.is_dir().then_some(folder))
+    Ok(objects)
 }
 
-/// `kubectl apply -f FOLDER`, and waits for their Deployments.
-///
-/// # Errors
-/// What kubectl said.
-pub(crate) fn apply(kubeconfig: &Path, folder: &Path) -> anyhow::Result<()> {
-    let (kubeconfig, folder) = (kubeconfig.display().to_string(), folder.display().to_string());
-    let kubectl =
-        |arguments: &[&str]| host::run("kubectl", &[&["--kubeconfig", kubeconfig.as_str()][..], arguments].concat());
-    let applied = kubectl(&["apply", "-o", "name", "-f", &folder])?;
-    // Not every Deployment there is: the user's own may be broken.
-    let deployments: Vec<&str> = applied.lines().filter(|name| name.starts_with("deployment.apps/")).collect();
-    if deployments.is_empty() {
-        return Ok(());
+/// `kind/name`.
+fn name(object: &Value) -> String {
+    format!("{}/{}", text(&object["kind"]).to_lowercase(), text(&object["metadata"]["name"]))
+}
+
+/// Applies the objects in order. Returns the name and API path of each Deployment.
+pub(super) async fn apply(api: &Admin, objects: &[Value]) -> anyhow::Result<Vec<(String, String)>> {
+    let mut deployments = Vec::new();
+    for object in objects {
+        let path = apply_one(api, object).await.with_context(|| format!("failed to apply {}", name(object)))?;
+        if object["apiVersion"] == "apps/v1" && object["kind"] == "Deployment" {
+            deployments.push((name(object), path));
+        }
     }
-    kubectl(&[&["wait", "--for=condition=Available", "--timeout=60s"][..], deployments.as_slice()].concat()).map(drop)
+    Ok(deployments)
+}
+
+/// Checks that the Deployment at `path` is available.
+pub(super) async fn available(api: &Admin, path: &str) -> anyhow::Result<()> {
+    let deployment = api.get(path).await?;
+    let is_current = deployment["status"]["observedGeneration"] == deployment["metadata"]["generation"];
+    ensure!(is_current, "the Deployment controller has not observed it");
+    admin::condition(&deployment, "Available")
+}
+
+async fn apply_one(api: &Admin, object: &Value) -> anyhow::Result<String> {
+    let deadline = Instant::now() + SETTLE;
+    loop {
+        let error = match locate(api, object).await {
+            Ok((path, namespace)) => match api.apply(&path, &annotated(object, namespace)).await {
+                Err(error) if error.to_string().contains("error looking up service account") => error,
+                applied => return applied.map(|_| path),
+            },
+            Err(error) => error,
+        };
+        if Instant::now() >= deadline {
+            return Err(error);
+        }
+        tokio::time::sleep(POLL * 5).await;
+    }
+}
+
+/// The object's API path and, for a namespaced kind, its namespace.
+async fn locate<'a>(api: &Admin, object: &'a Value) -> anyhow::Result<(String, Option<&'a str>)> {
+    let escape = |segment: &str| utf8_percent_encode(segment, SEGMENT).to_string();
+    let base = match text(&object["apiVersion"]).split_once('/') {
+        Some((group, version)) => format!("/apis/{}/{}", escape(group), escape(version)),
+        None => format!("/api/{}", escape(text(&object["apiVersion"]))),
+    };
+    let unknown = || format!("no matches for kind {} in version {}", object["kind"], object["apiVersion"]);
+    let discovery = api.get(&base).await.with_context(unknown)?;
+    let mut resources = discovery["resources"].as_array().into_iter().flatten();
+    let resource = resources.find(|r| r["kind"] == object["kind"] && !text(&r["name"]).contains('/'));
+    let resource = resource.with_context(unknown)?;
+    let given = object["metadata"]["namespace"].as_str().filter(|namespace| !namespace.is_empty());
+    let namespace = (resource["namespaced"] == true).then_some(given.unwrap_or("default"));
+    let scope = namespace.map(|namespace| format!("/namespaces/{}", escape(namespace))).unwrap_or_default();
+    Ok((format!("{base}{scope}/{}/{}", text(&resource["name"]), escape(text(&object["metadata"]["name"]))), namespace))
+}
+
+/// Adds the annotation that `kubectl apply` expects on an existing object, in the form that kubectl writes.
+fn annotated(object: &Value, namespace: Option<&str>) -> Value {
+    let mut object = object.clone();
+    let mut annotations = object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
+    annotations.remove(LAST_APPLIED);
+    if let Some(metadata) = object["metadata"].as_object_mut() {
+        metadata.insert("annotations".to_owned(), annotations.into());
+        metadata.remove("namespace");
+        metadata.remove("managedFields");
+        metadata.extend(namespace.map(|namespace| ("namespace".to_owned(), json!(namespace))));
+    }
+    object.sort_all_objects();
+    object["metadata"]["annotations"][LAST_APPLIED] = json!(format!("{object}\n"));
+    object
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -47,23 +131,25 @@ mod tests {
     use super::*;
     use crate::up::options::options;
 
-    fn instance(was_up: bool) -> Instance {
-        let nodes = [(1, true)].into();
-        Instance { version: 1, id: "0a1b2c".to_owned(), network: [10, 200, 7], store_members: 1, nodes, was_up }
+    #[test]
+    fn the_example_is_applied_once_and_later_only_on_request() {
+        let names = |line: &[&str], first| wanted(&options(line), first).unwrap().iter().map(name).collect::<Vec<_>>();
+        assert_eq!(names(&[], true), ["deployment/web", "service/web"]);
+        assert_eq!(names(&["--examples"], false), ["deployment/web", "service/web"]);
+        assert!(names(&[], false).is_empty());
+        assert!(names(&["--no-examples"], true).is_empty());
     }
 
     #[test]
-    fn they_are_applied_once_and_later_only_if_asked() {
-        let folder = tempfile::tempdir().unwrap();
-        let asked = format!("--examples={}", folder.path().display());
-        let none = format!("--examples={}", folder.path().join("none").display());
-        assert_eq!(wanted(&options(&[]), Some(&instance(true))).unwrap(), None);
-        assert_eq!(wanted(&options(&["--no-examples"]), None).unwrap(), None);
-        assert!(wanted(&options(&[&none]), None).is_err());
-        if program::find("kubectl").is_some() {
-            assert_eq!(wanted(&options(&[&asked]), Some(&instance(true))).unwrap(), Some(folder.path().to_owned()));
-            assert_eq!(wanted(&options(&[&asked]), Some(&instance(false))).unwrap(), Some(folder.path().to_owned()));
+    fn manifests_that_cannot_be_applied_are_rejected_up_front() {
+        assert!(wanted(&options(&["--examples", "--only=store"]), false).is_err());
+        let directory = tempfile::tempdir().unwrap();
+        let options = options(&[&format!("--examples={}", directory.path().display())]);
+        assert!(wanted(&options, true).is_err());
+        for (metadata, is_valid) in [("{}", false), ("{name: a, annotations: 1}", false), ("{name: a}", true)] {
+            let manifest = format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {metadata}\n");
+            std::fs::write(directory.path().join("a.yaml"), manifest).unwrap();
+            assert_eq!(wanted(&options, true).is_ok(), is_valid, "{metadata}");
         }
-        assert_eq!(options(&["--examples"]).examples, Some("examples".into()));
     }
 }

@@ -4,17 +4,19 @@
 //! then the kernel's bridge and namespaces, then every process at once, since each waits for what it needs by itself; then
 //! waiting, image import, and the examples.
 
-mod api;
 #[cfg(test)]
 mod compose;
 mod examples;
+mod loopback;
 mod node;
 mod options;
 mod place;
 mod ports;
 mod preflight;
+mod relocate;
 mod screen;
 mod services;
+mod store_identity;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,21 +24,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{anyhow, bail};
+use anyhow::{Context as _, anyhow, bail};
 use trireme_pki::Pki;
 
-use self::{node::Node, options::Part, ports::Ports, screen::Screen, services::Plan};
-pub(crate) use self::{node::cleanups, options::Options};
+use self::{node::Node, options::Part, ports::Ports, screen::Screen, services::Plan, store_identity::StoreIdentity};
+pub(crate) use self::{node::cleanups, options::Options, place::release_host_network};
 use crate::{
-    host, images, lock,
+    admin::{self, Admin},
+    host, images, lock, multicall,
     process::{self, Process, service},
-    program, ready, setting, shell,
+    program, ready, setting,
     stages::stages,
-    state::{Instance, State},
+    state::{Instance, RUN, State},
 };
 
 /// How long a service may take until it serves.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long an example Deployment may take to become available, including its image pulls.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The version of `instance.json`.
 const VERSION: u32 = 1;
 
@@ -57,19 +62,19 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     let on_node = nodes > 0 && preflight::on_node(&parts);
     preflight::check(&parts, nodes)?;
     preflight::store(&parts, options, existing.as_ref())?;
-    let programs = program::folder()?;
     let archives = match on_node && parts.contains(&Part::Containerd) {
-        true => images::archives(&options.images.clone().unwrap_or_else(|| images::beside(&programs)))?,
+        true => images::archives(options.images.as_deref())?,
         false => Vec::new(),
     };
     let whole = options.only.is_empty() && nodes > 0;
-    let examples = if whole { examples::wanted(options, known.as_ref())? } else { None };
-    // One provider for every TLS connection of this process; a second install is refused and harmless.
-    let _installed_before = rustls::crypto::ring::default_provider().install_default();
+    let examples = examples::wanted(options, whole && !known.is_some_and(|known| known.was_up))?;
     let state = State::open(&options.state_dir)?;
     let _lock = lock::take(state.root())?;
+    let screen = Screen::new();
+    screen.progress(&format!("Starting the cluster in {}", state.root().display()));
+    relocate::adopt(&state, &screen)?;
     // Networks and the host's own are shared out one after another, until what takes them shows.
-    let machine = on_node.then(|| lock::take(Path::new("/run/trireme"))).transpose()?;
+    let machine = on_node.then(|| lock::take(Path::new(RUN))).transpose()?;
     let mut instance = instance(&state, options, on_node, Path::new(place::HOLDER))?;
     let names = services::port_names(instance.store_members, options.controllers, instance.nodes.keys().copied());
     let ports = Ports::choose(&state, &names, &instance.nodes, options)?;
@@ -79,7 +84,8 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         instance: &instance,
         ports: &ports,
         pki: &pki,
-        programs,
+        store: &StoreIdentity::open(&state, &instance)?,
+        programs: multicall::link(state.root())?,
         otlp: options.otlp.as_deref(),
         containerd: &options.containerd,
         // One that runs goes on to be used, whichever parts are asked for now.
@@ -92,18 +98,20 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     crate::pki::admin(&pki, &server)?.write(&state.kubeconfig())?;
     let processes = processes(&plan, &parts, options)?;
     preflight::flags(&processes, &plan.programs, options)?;
-    if !instance.nodes.is_empty() {
-        host::ensure_bridge(&instance)?;
-        for (n, _) in instance.nodes.iter().filter(|(_, shares)| !**shares) {
-            host::ensure_namespace(&instance, *n)?;
-        }
-    }
+    prepare_host(&state, &instance, &screen)?;
 
-    let screen = Screen::new();
     let all: Vec<&Process> = processes.iter().collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if parts.contains(&Part::Controllers) {
         process::stop(&state, &superfluous(process::names(&state)?, &processes))?;
+    }
+    if parts.contains(&Part::Containerd) {
+        if !processes.iter().any(|process| process.name == loopback::RELAY) {
+            process::stop(&state, &[loopback::RELAY.to_owned()])?;
+        }
+        for n in instance.nodes.keys() {
+            relocate::reset_node(&plan, *n, &runtime).with_context(|| format!("failed to reset node-{n}"))?;
+        }
     }
     runtime.block_on(async {
         start(&state, &processes, &screen).await?;
@@ -112,23 +120,26 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         if parts.contains(&Part::Containerd) {
             for n in instance.nodes.keys() {
                 let node = Node::new(&plan, *n);
-                screen.step(&format!("images of {}", node.name()), images::import(&node.socket(), &archives))?;
+                let loaded = |()| images::Loaded::under(state.root()).sync(&state.node(*n), &node.socket());
+                let imported = images::import(&node.socket(), &archives).and_then(loaded);
+                screen.step(&format!("images of {}", node.name()), imported)?;
             }
         }
+        let api = Admin::open(&state)?;
         if parts.contains(&Part::Kubelet) && parts.contains(&Part::Apiserver) {
-            let api = api::Api::new(&ports, &pki)?;
             for n in instance.nodes.keys() {
                 let name = Node::new(&plan, *n).name();
-                screen.step_async(&format!("{name} Ready"), api.node_ready(&name, &all, &state, PATIENCE)).await?;
+                let check = async || admin::condition(&api.get(&format!("/api/v1/nodes/{name}")).await?, "Ready");
+                screen.step_async(&name, ready::until(&name, &all, &state, TIMEOUT, check)).await?;
             }
+        }
+        // In a partial cluster Deployments may never become available.
+        for (name, path) in examples::apply(&api, &examples).await?.iter().filter(|_| whole) {
+            let check = async || examples::available(&api, path).await;
+            screen.step_async(name, ready::until(name, &all, &state, ROLLOUT_TIMEOUT, check)).await?;
         }
         anyhow::Ok(())
     })?;
-    if let Some(folder) = examples {
-        let applied = examples::apply(&state.kubeconfig(), &folder);
-        // A process that ended is why they do not come up.
-        screen.step("examples", ready::all_run(&all, &state).and(applied))?;
-    }
     ready::all_run(&all, &state)?;
     let place = if options.only.is_empty() { place::summary(&instance) } else { String::new() };
     screen.summary(&state, &processes, &server, &place, begun.elapsed())?;
@@ -139,20 +150,37 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Creates the systemd units and the nodes' network.
+fn prepare_host(state: &State, instance: &Instance, screen: &Screen) -> anyhow::Result<()> {
+    if let Err(error) = host::systemd::register(state) {
+        screen.progress(&format!(
+            "warning: failed to register with systemd; run `trireme down` before rebooting: {error:#}"
+        ));
+    }
+    if instance.nodes.is_empty() {
+        return Ok(());
+    }
+    host::ensure_bridge(instance)?;
+    for (n, _) in instance.nodes.iter().filter(|(_, shares)| !**shares) {
+        host::ensure_namespace(instance, *n)?;
+    }
+    for warning in preflight::warnings(instance) {
+        screen.progress(&format!("warning: {warning}"));
+    }
+    Ok(())
+}
+
 /// What a failed `up` leaves behind, and how to end it.
 fn left_running(folder: &Path) -> Option<String> {
-    let count = State::existing(folder).and_then(|state| process::count(&state).ok()).filter(|count| *count > 0)?;
-    let down = match folder == Path::new(options::STATE_DIR) {
-        true => "trireme down".to_owned(),
-        false => format!("trireme down --state-dir {}", shell::quoted(folder)),
-    };
-    let (keep, them) = if count == 1 { ("service keeps", "it") } else { ("services keep", "them") };
-    Some(format!("{count} {keep} running; `{down}` stops {them}"))
+    let state = State::existing(folder)?;
+    let count = process::count(&state).ok().filter(|count| *count > 0)?;
+    let (are, them) = if count == 1 { ("process is", "it") } else { ("processes are", "them") };
+    Some(format!("{count} {are} still running; stop {them} with `trireme down{}`", options::state_flag(&state)))
 }
 
 /// What the instance was, with what the command line adds to it. `holder` says who has this machine's network.
 fn instance(state: &State, options: &Options, on_node: bool, holder: &Path) -> anyhow::Result<Instance> {
-    let known = state.instance()?;
+    let known = state.instance()?.map(|known| Instance { id: state.id(), ..known });
     let store_members = match (&known, options.store_members) {
         (Some(known), Some(wanted)) if known.store_members != wanted => {
             bail!("this instance has {} store members: use another --state-dir for {wanted}", known.store_members)
@@ -177,26 +205,22 @@ fn instance(state: &State, options: &Options, on_node: bool, holder: &Path) -> a
     let was_up = known.as_ref().is_some_and(|known| known.was_up);
     let id = state.id();
     let network = match known {
-        Some(known) => known.network,
-        None => free_network(&id)?,
+        Some(known) if nodes.is_empty() || host::has_link(&known.bridge()) => known.network,
+        // A copy, or any other interface, may have taken it while this instance was down.
+        known => free_network(&id, known.map(|known| known.network))?,
     };
     let instance = Instance { version: VERSION, id, network, store_members, nodes, was_up };
     state.write_instance(&instance)?;
     Ok(instance)
 }
 
-/// A /24 of 10.200.0.0/13 that no interface lies in, the first one tried chosen by the instance's id.
-fn free_network(id: &str) -> anyhow::Result<[u8; 3]> {
+/// A /24 of 10.200.0.0/13 that no interface uses: `preferred`, else the next one from a start that the ID selects.
+fn free_network(id: &str, preferred: Option<[u8; 3]>) -> anyhow::Result<[u8; 3]> {
     let taken = host::addresses().unwrap_or_default();
     let start = u32::from_str_radix(id, 16).unwrap_or_default();
-    for offset in 0..2048 {
-        let [.., b, c] = (start.wrapping_add(offset) % 2048).to_be_bytes();
-        let network = [10, 200 + b, c];
-        if !taken.contains(&format!(" 10.{}.{c}.", network[1])) {
-            return Ok(network);
-        }
-    }
-    bail!("every network of 10.200.0.0/13 is taken on this machine")
+    let all = (0..2048).map(|offset| ((start + offset) % 2048).to_be_bytes()).map(|[.., b, c]| [10, 200 + b, c]);
+    let free = preferred.into_iter().chain(all).find(|[a, b, c]| !taken.contains(&format!(" {a}.{b}.{c}.")));
+    free.context("every /24 network of 10.200.0.0/13 is in use on this host")
 }
 
 fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyhow::Result<Vec<Process>> {
@@ -212,6 +236,10 @@ fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyh
     }
     if has(Part::Apiserver) {
         processes.push(plan.apiserver()?);
+    }
+    // Restarting only the proxy or the network agent must not take away what the kubelets use.
+    if has(Part::Containerd) || preflight::on_node(parts) && process::pid(plan.state, loopback::RELAY)?.is_none() {
+        processes.extend(loopback::relay(plan, options)?);
     }
     for n in plan.instance.nodes.keys() {
         let node = Node::new(plan, *n);
@@ -263,7 +291,7 @@ async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow:
         process.start(state)?;
     }
     for runtime in others.iter().filter(|p| service(&p.name) == "containerd") {
-        ready::wait(runtime, &others, state, PATIENCE).await?;
+        ready::wait(runtime, &others, state, TIMEOUT).await?;
     }
     for kubelet in kubelets {
         kubelet.start(state)?;
@@ -278,7 +306,7 @@ async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow:
 async fn wait(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
     let all: Vec<&Process> = processes.iter().collect();
     for process in processes {
-        screen.step_async(&process.name, ready::wait(process, &all, state, PATIENCE)).await?;
+        screen.step_async(&process.name, ready::wait(process, &all, state, TIMEOUT)).await?;
     }
     Ok(())
 }
@@ -318,7 +346,7 @@ mod tests {
         assert_eq!(left_running(&root), None);
         let state = State::open(&root).unwrap();
         assert_eq!(left_running(&root), None);
-        for (name, said) in [("a", "1 service keeps running; "), ("b", "2 services keep running; ")] {
+        for (name, said) in [("a", "1 process is still running; "), ("b", "2 processes are still running; ")] {
             sleeper(name).start(&state).unwrap();
             let left = left_running(&root).unwrap();
             assert!(left.starts_with(said) && left.contains(&format!("--state-dir '{}'", root.display())), "{left}");

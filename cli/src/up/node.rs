@@ -8,16 +8,13 @@ use super::services::Plan;
 use crate::{
     node::{Parts, Ports, network_flags, proxy_flags},
     process::Process,
-    state::{Instance, State},
+    state::State,
 };
 
-/// What removes all that network agent and proxy of node `n` made: programs and their arguments.
-pub(crate) fn cleanups(state: &State, instance: &Instance, n: u8) -> [(&'static str, Vec<String>); 2] {
+/// What removes all that network agent and proxy of node 1 made: programs and their arguments.
+pub(crate) fn cleanups(state: &State, id: &str) -> [(&'static str, Vec<String>); 2] {
     let cleanup = |arguments: Vec<String>| arguments.into_iter().chain(["--cleanup".to_owned()]).collect();
-    [
-        ("trireme-network", cleanup(network_flags(&state.node(n), &instance.id))),
-        ("trireme-proxy", cleanup(proxy_flags(&instance.id))),
-    ]
+    [("trireme-network", cleanup(network_flags(&state.node(1), id))), ("trireme-proxy", cleanup(proxy_flags(id)))]
 }
 
 /// A node of an instance.
@@ -75,6 +72,7 @@ impl<'a> Node<'a> {
                 network: self.port("network")?,
             },
             containerd: self.plan.containerd.clone(),
+            apparmor: true,
             common: self.plan.common(),
             kubelet_client: self.plan.client(&Identity::kubelet(&name), host)?,
             proxy_client: self.plan.client(&Identity::proxy(), host)?,
@@ -95,7 +93,10 @@ impl<'a> Node<'a> {
     }
 
     pub(crate) fn kubelet(&self) -> anyhow::Result<Process> {
-        Ok(self.inside(self.parts()?.kubelet()))
+        let mut kubelet = self.parts()?.kubelet();
+        let resolv_conf = super::loopback::write_resolv_conf(self.plan)?;
+        kubelet.arguments.extend(resolv_conf.map(|file| format!("--resolv-conf={}", file.display())));
+        Ok(self.inside(kubelet))
     }
 
     pub(crate) fn proxy(&self) -> anyhow::Result<Process> {

@@ -2,51 +2,60 @@
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use crate::{node::Containerd, setting::Setting};
+use crate::{
+    node::Containerd,
+    setting::Setting,
+    shell,
+    state::{STATE_DIR, State},
+};
 
-/// The state directory of those who name none.
-pub(crate) const STATE_DIR: &str = ".trireme";
+/// The argument that selects this instance in a suggested command; empty for the default.
+pub(super) fn state_flag(state: &State) -> String {
+    match State::existing(STATE_DIR.as_ref()) {
+        Some(default) if default.root() == state.root() => String::new(),
+        _ => format!(" --state-dir {}", shell::quoted(state.root())),
+    }
+}
 
-/// How to bring an instance up.
+/// The command line.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Options {
-    /// Where everything of this instance lies.
-    #[arg(long, default_value = STATE_DIR)]
+    /// Directory for the cluster's data, certificates and logs.
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     pub(crate) state_dir: PathBuf,
-    /// Starts these parts only.
-    #[arg(long, value_delimiter = ',', value_enum)]
+    /// Start only these components (comma-separated).
+    #[arg(long, value_name = "COMPONENTS", value_delimiter = ',', value_enum)]
     pub(crate) only: Vec<Part>,
-    /// How many nodes, 0 for the control plane alone. The first shares this machine's network unless another instance's
-    /// does; every other one has its own network namespace.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=100))]
+    /// Number of nodes; 0 starts only the control plane and needs no root. Existing nodes are never removed.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(crate) nodes: u8,
-    /// How many controller workers share the work. A later `up` may say another number.
+    /// Number of controller workers.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
     pub(crate) controllers: u8,
-    /// How many store members (1, 3 or 5); kept from the first `up` on.
-    #[arg(long, value_parser = members)]
+    /// Number of store members: 1, 3 or 5. Fixed when the cluster is created [default: 1].
+    #[arg(long, value_name = "N", value_parser = members)]
     pub(crate) store_members: Option<u8>,
-    /// The API server's port; by default the one it had, else 6443, else a free one.
-    #[arg(long)]
+    /// API server port [default: the previous port, else 6443, else a free port].
+    #[arg(long, value_name = "PORT")]
     pub(crate) api_port: Option<u16>,
-    /// Sends traces to this OTLP endpoint (gRPC), such as `http://127.0.0.1:4317`.
-    #[arg(long, value_parser = endpoint)]
+    /// OTLP/gRPC endpoint for traces, such as `http://127.0.0.1:4317`.
+    #[arg(long, value_name = "URL", value_parser = endpoint)]
     pub(crate) otlp: Option<String>,
-    /// A flag of a service: `controllers.node-monitor-grace-period=20s`. May be repeated.
-    #[arg(long)]
+    /// Set a flag of a service, such as controllers.node-monitor-grace-period=20s. Repeatable.
+    #[arg(long, value_name = "SERVICE.FLAG=VALUE")]
     pub(crate) set: Vec<Setting>,
-    /// Does not apply the examples; later `up`s do not either.
+    /// Do not apply the built-in example to a new cluster.
     #[arg(long, conflicts_with = "examples")]
     pub(crate) no_examples: bool,
-    /// The folder of image archives to import; by default `images` beside the programs' folder.
-    #[arg(long)]
+    /// Directory of image archives (*.tar) to import, in addition to the built-in images.
+    #[arg(long, value_name = "DIR")]
     pub(crate) images: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) containerd: Containerd,
-    /// Applies the manifests of this folder, by default `examples` where the command runs. Without this, that is done at
-    /// an instance's first whole `up` only.
-    #[arg(long, num_args = 0..=1, default_missing_value = "examples")]
-    pub(crate) examples: Option<PathBuf>,
+    /// Apply the manifests in this directory or file. Without a value: ./examples if it exists, else the built-in
+    /// example.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) examples: Option<Option<PathBuf>>,
 }
 
 /// A part of the cluster that can be left out.
@@ -54,7 +63,7 @@ pub(crate) struct Options {
 pub(crate) enum Part {
     /// The Raft store.
     Store,
-    /// The bus.
+    /// The NATS message bus.
     Nats,
     /// The API server.
     Apiserver,
@@ -62,7 +71,7 @@ pub(crate) enum Part {
     Controllers,
     /// The scheduler.
     Scheduler,
-    /// containerd of every node, for a kubelet that is not ours.
+    /// containerd of every node, for an external kubelet.
     Containerd,
     /// containerd and the kubelet of every node.
     Kubelet,

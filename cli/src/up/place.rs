@@ -19,8 +19,8 @@ pub(crate) const HOLDER: &str = "/run/trireme/host-network";
 pub(crate) fn take_host_network(state: &State, holder: &Path) -> anyhow::Result<bool> {
     if let Ok(other) = fs::read_to_string(holder)
         && Path::new(&other) != state.root()
-        && let Some(other) = State::existing(Path::new(&other))
-        && process::runs_any(&other)?
+        // By mark, not by pid file: its directory may have been moved.
+        && !process::started_from(Path::new(&other))?.is_empty()
     {
         return Ok(false);
     }
@@ -32,14 +32,22 @@ pub(crate) fn take_host_network(state: &State, holder: &Path) -> anyhow::Result<
     Ok(true)
 }
 
+/// Gives up the host network if this instance has it.
+pub(crate) fn release_host_network(state: &State) {
+    if fs::read_to_string(HOLDER).is_ok_and(|holder| Path::new(&holder) == state.root()) {
+        // A stale file is harmless.
+        let _failed = fs::remove_file(HOLDER);
+    }
+}
+
 /// Where node 1 lives, and whether Services are reachable from this machine.
 pub(crate) fn summary(instance: &Instance) -> String {
     match instance.nodes.get(&1) {
-        None => "There is no node: Pods stay Pending.".to_owned(),
-        Some(true) => "node-1 shares this machine's network: Services are reachable from here.".to_owned(),
+        None => "The cluster has no nodes, so Pods stay Pending.".to_owned(),
+        Some(true) => "node-1 uses the host network, so Services are reachable from here.".to_owned(),
         Some(false) => format!(
-            "Another instance has this machine's network, so node-1 has one of its own: Services are not reachable from \
-             here, but with\n  ip netns exec {} curl …",
+            "Another cluster uses the host network, so Services are not reachable from here. Use:\n  \
+             ip netns exec {} curl ADDRESS",
             instance.namespace(1)
         ),
     }

@@ -8,9 +8,10 @@ use std::{
 
 use anyhow::{Context as _, bail};
 
-use super::options::Options;
+use super::options::{Options, Part};
 use crate::{
     process::{self, POLL},
+    ready, request,
     state::State,
 };
 
@@ -27,7 +28,7 @@ pub(crate) struct Ports(BTreeMap<String, u16>);
 
 impl Ports {
     /// The ports named. Those that are known are kept, but for one that another program took while its process was down; the
-    /// store's are kept in any case, for its members know each other by them. Kubelets get the port that all have, but for one on a
+    /// peer ports of a multi-member store cannot change. Kubelets get the port that all have, but for one on a
     /// node that shares this machine's network (`nodes` says which do) while another program has it.
     ///
     /// # Errors
@@ -47,10 +48,13 @@ impl Ports {
                 bail!("the API server runs on port {}: stop it with `trireme down` first", known.unwrap_or(API_PORT))
             }
             Some(wanted) if runs || becomes(is_free, wanted, deadline) => wanted,
-            Some(wanted) => bail!("port {wanted} is taken: choose another one with --api-port, or stop what uses it"),
+            Some(wanted) => bail!("port {wanted} is in use; choose another with --api-port"),
             None => match known {
                 Some(known) if runs || becomes(is_free, known, deadline) => known,
-                Some(known) => bail!("port {known} of the API server is taken: stop what uses it, or give --api-port"),
+                Some(known) if serves_a_copy(state, known)? => free()?,
+                Some(known) => {
+                    bail!("the API server's port {known} is in use; free it, or choose another with --api-port")
+                }
                 None if is_free(API_PORT) => API_PORT,
                 None => free()?,
             },
@@ -69,9 +73,15 @@ impl Ports {
                     continue;
                 }
             }
-            let is_kept =
-                known.is_some_and(|port| name.starts_with("store") || runs || becomes(is_unused, port, deadline));
+            let is_idle_store = name.starts_with("store") && !options.parts().contains(&Part::Store);
+            let is_kept = known.is_some_and(|port| is_idle_store || runs || becomes(is_unused, port, deadline));
             if !is_kept {
+                if let Some(port) = known.filter(|_| is_fixed(name, &ports)) {
+                    bail!(
+                        "the store's peer port {port} is in use, perhaps by a copy of this cluster; \
+                         a store with several members cannot change its peer ports"
+                    );
+                }
                 let mut port = free()?;
                 while ports.values().any(|p| *p == port) {
                     port = free()?;
@@ -89,6 +99,26 @@ impl Ports {
     }
 }
 
+/// Forgets the ports of a moved or copied instance, except the API server's if it is free.
+pub(super) fn release(state: &State) -> anyhow::Result<()> {
+    let known = state.ports()?;
+    let mut ports = known.clone();
+    ports.retain(|name, port| is_fixed(name, &known) || name == "apiserver" && is_free(*port));
+    state.write_ports(&ports)
+}
+
+/// Store members dial each other at the URLs in their Raft log.
+fn is_fixed(name: &str, ports: &BTreeMap<String, u16>) -> bool {
+    name.ends_with("-peer") && ports.contains_key("store-2-peer")
+}
+
+/// Whether the server on `port` has this instance's CA, as a copy that was started first does.
+fn serves_a_copy(state: &State, port: u16) -> anyhow::Result<bool> {
+    let ca = state.pki().join("ca.crt");
+    let connect = async { tokio::time::timeout(ready::ATTEMPT, request::connect_tls(port, &ca)).await };
+    Ok(matches!(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(connect), Ok(Ok(_))))
+}
+
 /// The node whose kubelet listens at the port of this name.
 fn kubelet(port: &str) -> Option<u8> {
     port.strip_prefix("kubelet-")?.parse().ok()
@@ -98,7 +128,8 @@ fn kubelet(port: &str) -> Option<u8> {
 fn holder(port: &str) -> String {
     match port {
         "resources" => "apiserver".to_owned(),
-        port => port.replace("-health", "").replace("-stream", ""),
+        "store" | "store-peer" | "store-health" => "store-1".to_owned(),
+        port => port.replace("-peer", "").replace("-health", "").replace("-stream", ""),
     }
 }
 
@@ -146,7 +177,7 @@ mod tests {
     use crate::{process::Process, process::Ready, up::options::options};
 
     #[test]
-    fn a_port_that_another_program_took_is_chosen_anew_unless_it_is_the_stores() {
+    fn a_port_that_another_program_took_is_chosen_anew() {
         let folder = tempfile::tempdir().unwrap();
         let state = State::open(&folder.path().join("state")).unwrap();
         let names = ["scheduler", "store-peer", "dns-health"].map(str::to_owned);
@@ -167,8 +198,20 @@ mod tests {
         let after = choose();
         process::stop(&state, &["dns".to_owned()]).unwrap();
         assert_ne!(port(&after, "scheduler"), port(&before, "scheduler"));
-        assert_eq!(port(&after, "store-peer"), port(&before, "store-peer"));
+        assert_ne!(port(&after, "store-peer"), port(&before, "store-peer"));
         assert_eq!(port(&after, "dns-health"), port(&before, "dns-health"), "it is the one that runs which has it");
+    }
+
+    #[test]
+    fn a_multi_member_store_does_not_start_beside_its_copy() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(directory.path()).unwrap();
+        let names = ["store-peer", "store-2-peer", "store-3-peer"].map(str::to_owned);
+        let choose = || Ports::choose(&state, &names, &BTreeMap::new(), &options(&[]));
+        let port = choose().unwrap().get("store-3-peer").unwrap();
+        release(&state).unwrap();
+        let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        assert!(choose().unwrap_err().to_string().contains(&format!("peer port {port} is in use")));
     }
 
     /// As clients expect it that know nothing of a Node but its name.

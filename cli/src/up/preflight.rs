@@ -6,10 +6,11 @@ use anyhow::{Context as _, bail};
 
 use super::options::{Options, Part};
 use crate::{
-    node::CNI_PLUGINS,
+    host,
+    node::features,
     process::{self, Process},
     program,
-    state::State,
+    state::{Instance, State},
 };
 
 /// Programs that a part runs on a node. The bus is not among them: without it API servers follow the store's watch.
@@ -32,27 +33,47 @@ pub(crate) fn on_node(parts: &BTreeSet<Part>) -> bool {
 /// Refuses what cannot work on this machine. `nodes` is how many there will be.
 ///
 /// # Errors
-/// One line that says what is missing and how to get it.
+/// Everything that is missing, one item per line.
 pub(crate) fn check(parts: &BTreeSet<Part>, nodes: usize) -> anyhow::Result<()> {
     if nodes == 0 || !on_node(parts) {
         return Ok(());
     }
-    if !nix::unistd::geteuid().is_root() {
-        bail!(
-            "a node needs root (containers, network): run this as root, or start the control plane alone with --nodes 0"
-        );
+    let mut missing = missing(parts, |name| program::find(name).is_some(), features::cni_directory().is_some());
+    if !host::is_root() {
+        missing.insert(0, "a node needs root privileges; run this command with sudo".to_owned());
     }
-    for (of, programs) in PROGRAMS {
-        if of.iter().any(|part| parts.contains(part))
-            && let Some(missing) = programs.iter().find(|program| program::find(program).is_none())
-        {
-            bail!(program::missing(missing));
-        }
-    }
-    if parts.contains(&Part::Network) && !Path::new(CNI_PLUGINS).join("bridge").exists() {
-        bail!("no CNI plugins in {CNI_PLUGINS}: apt-get install containernetworking-plugins");
+    if !missing.is_empty() {
+        bail!("cannot start nodes:\n  - {}\nUse --nodes 0 to start only the control plane.", missing.join("\n  - "));
     }
     Ok(())
+}
+
+fn missing(parts: &BTreeSet<Part>, is_installed: impl Fn(&str) -> bool, has_cni: bool) -> Vec<String> {
+    let needed = PROGRAMS.iter().filter(|(of, _)| of.iter().any(|part| parts.contains(part))).flat_map(|(_, all)| *all);
+    let mut missing: Vec<_> = needed.filter(|name| !is_installed(name)).map(|name| program::missing(name)).collect();
+    if parts.contains(&Part::Network) && !has_cni {
+        missing.push(format!(
+            "the CNI plugins ({}) are not in $CNI_PATH, {} (package containernetworking-plugins or cni-plugins)",
+            features::CNI_PLUGINS.join(", "),
+            features::CNI_DIRECTORIES.join(", ")
+        ));
+    }
+    missing
+}
+
+/// Host settings under which nodes start but do not fully work. Loads `br_netfilter` to find out whether it exists.
+pub(super) fn warnings(instance: &Instance) -> Vec<String> {
+    let mut bridges = Vec::new();
+    bridges.extend(instance.nodes.values().any(|shares| *shares).then(|| format!("trireme-{}", instance.id)));
+    bridges.extend(instance.nodes.values().any(|shares| !shares).then(|| instance.bridge()));
+    let mut warnings = Vec::new();
+    if !Path::new("/proc/sys/net/bridge").exists() && host::run("modprobe", &["br_netfilter"]).is_err() {
+        warnings.push("failed to load br_netfilter; Pods cannot reach Pods on the same node through a Service");
+    }
+    if Path::new("/sys/kernel/security/apparmor").exists() && !Path::new("/sbin/apparmor_parser").exists() {
+        warnings.push("/sbin/apparmor_parser is missing; containers run unconfined and Pods that set a profile fail");
+    }
+    warnings.into_iter().map(str::to_owned).chain(host::firewall::warning(&bridges)).collect()
 }
 
 /// Refuses an API server of which nothing holds the objects.
@@ -70,7 +91,7 @@ pub(crate) fn store(parts: &BTreeSet<Part>, options: &Options, state: Option<&St
     {
         return Ok(());
     }
-    bail!("no store runs, and an API server needs one: --only store,apiserver")
+    bail!("the API server needs a running store; use --only store,apiserver")
 }
 
 /// Refuses programs of ours that are not built, and flags of the user that the service refuses: in its own words, by
@@ -106,6 +127,15 @@ mod tests {
     use crate::up::options::options;
 
     #[test]
+    fn everything_missing_is_listed_but_only_for_the_chosen_parts() {
+        let is_installed = |name: &str| !matches!(name, "nft" | "conntrack");
+        let all = missing(&options(&[]).parts(), is_installed, false).join("\n");
+        assert!(["nft ", "conntrack ", "/opt/cni/bin"].iter().all(|name| all.contains(name)), "{all}");
+        assert!(!all.contains("containerd") && !all.contains("apt"), "{all}");
+        assert_eq!(missing(&[Part::Containerd].into(), is_installed, false), [program::missing("nft")]);
+    }
+
+    #[test]
     fn an_api_server_without_a_store_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let state = State::open(folder.path()).unwrap();
@@ -113,7 +143,7 @@ mod tests {
             let options = options(line);
             store(&options.parts(), &options, Some(&state)).map_err(|error| error.to_string())
         };
-        assert!(check(&["--only=apiserver"]).unwrap_err().contains("no store runs"));
+        assert!(check(&["--only=apiserver"]).unwrap_err().contains("needs a running store"));
         assert!(check(&["--only=apiserver,scheduler"]).is_err());
         for line in [&["--only=store,apiserver"][..], &["--only=scheduler"], &[]] {
             assert_eq!(check(line), Ok(()), "{line:?}");

@@ -1,18 +1,27 @@
-//! What the user sees: progress while it works, then what runs where.
+//! The output of `up`: progress on standard error, the summary on standard output.
 
-use std::{future::Future, time::Duration};
+use std::{
+    future::Future,
+    io::{self, Write as _},
+    pin::pin,
+    time::{Duration, Instant},
+};
 
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::options::state_flag;
 use crate::{
     process::{self, Process, Ready},
-    shell,
+    program, shell,
     state::State,
     terminal,
 };
 
-/// The terminal, or a log if there is none.
+/// How often a slow step is reported when there is no terminal for the spinner.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The progress display.
 pub(crate) struct Screen {
     bar: ProgressBar,
 }
@@ -27,34 +36,43 @@ impl Screen {
         Self { bar }
     }
 
-    /// Says what is done; `result` is what became of it.
+    /// Prints a line of progress.
+    pub(crate) fn progress(&self, line: &str) {
+        // A closed standard error must not interrupt the start.
+        let _closed = self.bar.suspend(|| writeln!(io::stderr(), "{}", terminal::plain(line)));
+    }
+
+    /// Reports the result of a step and passes it on.
     pub(crate) fn step<T>(&self, what: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
-        if result.is_err() {
-            // Why is the command's last word.
-            self.bar.println(format!("  failed  {what}"));
-            self.bar.finish_and_clear();
-        } else {
-            self.bar.println(format!("  ready   {what}"));
-        }
+        self.bar.set_message("");
+        self.progress(&format!("  {:<8}{what}", if result.is_ok() { "ready" } else { "failed" }));
         result
     }
 
-    /// Says something that must be seen without a terminal too.
+    /// Prints a notice on standard output.
     pub(crate) fn say(&self, line: &str) -> anyhow::Result<()> {
         self.bar.suspend(|| terminal::line(line))
     }
 
-    /// Says what is waited for while it is.
+    /// Shows a step while it runs, then its result.
     pub(crate) async fn step_async<T>(
         &self,
         what: &str,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
-        self.bar.set_message(what.to_owned());
-        self.step(what, work.await)
+        self.bar.set_message(terminal::plain(what));
+        let (mut work, begun) = (pin!(work), Instant::now());
+        loop {
+            if let Ok(result) = tokio::time::timeout(REPORT_INTERVAL, &mut work).await {
+                return self.step(what, result);
+            }
+            if self.bar.is_hidden() {
+                self.progress(&format!("  waiting {what} ({} s)", begun.elapsed().as_secs()));
+            }
+        }
     }
 
-    /// What runs where, where node 1 lives, and what to type next.
+    /// Prints the processes and the commands to try next.
     pub(crate) fn summary(
         &self,
         state: &State,
@@ -64,35 +82,32 @@ impl Screen {
         took: Duration,
     ) -> anyhow::Result<()> {
         self.bar.finish_and_clear();
-        terminal::line(format_args!("{:<16} {:>8}  {:<28} LOG", "PROCESS", "PID", "HEALTH"))?;
+        let mut lines = vec![format!("\n{:<16} {:>8}  ENDPOINT", "PROCESS", "PID")];
         for process in processes {
-            let pid = process::pid(state, &process.name)?.map_or_else(|| "-".to_owned(), |p| p.to_string());
-            let at = match &process.ready {
-                Ready::Http(address, port) => format!("http://{address}:{port}"),
-                Ready::Https(port, _) => format!("https://127.0.0.1:{port}"),
-                Ready::Tcp(port) => format!("127.0.0.1:{port}"),
-                Ready::Socket(path) => path.display().to_string(),
-            };
-            let log = state.log(&process.name);
-            terminal::line(format_args!("{:<16} {pid:>8}  {at:<28} {}", process.name, log.display()))?;
+            let pid = process::pid(state, &process.name)?.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
+            lines.push(format!("{:<16} {pid:>8}  {}", process.name, process.ready));
         }
-        terminal::line(format_args!("\nThe API server is at {server}. Everything took {:.1} s.", took.as_secs_f64()))?;
-        if !place.is_empty() {
-            terminal::line(place)?;
+        lines.push(format!("\nReady in {:.1} s. Logs are in {}.", took.as_secs_f64(), state.logs().display()));
+        if process::pid(state, "apiserver")?.is_some() {
+            lines.push(format!("The API server is at {server}."));
         }
-        terminal::line("Next:")?;
-        terminal::line(format_args!("  export KUBECONFIG={}", shell::quoted(&state.kubeconfig())))?;
-        terminal::line("  kubectl get nodes,pods -A")?;
-        let program = std::env::current_exe().context("cannot tell where this program is")?;
-        let program = shell::quoted(&program);
-        terminal::line(format_args!("  {program} why KIND/NAME   # what holds it up"))?;
-        terminal::line(format_args!("  {program} plugins         # from then on: kubectl why, kubectl trace"))?;
-        if let Some(runtime) = processes.iter().find(|p| p.name.starts_with("containerd"))
-            && let Ready::Socket(path) = &runtime.ready
-        {
-            terminal::line(format_args!("  export CONTAINERD_ADDRESS={}", shell::quoted(path)))?;
-            terminal::line("  ctr -n k8s.io tasks ls")?;
+        lines.extend((!place.is_empty()).then(|| place.to_owned()));
+        let binary = std::env::current_exe().context("failed to locate the trireme binary")?;
+        let on_path = program::find("trireme").and_then(|found| found.canonicalize().ok()).as_ref() == Some(&binary);
+        let trireme = if on_path { "trireme".to_owned() } else { shell::quoted(&binary) };
+        let flag = state_flag(state);
+        lines.extend([
+            "\nNext steps:".to_owned(),
+            format!("  export KUBECONFIG={}", shell::quoted(&state.kubeconfig())),
+            "  kubectl get nodes,pods -A".to_owned(),
+            format!("  {trireme} why KIND/NAME"),
+            format!("  {trireme} status{flag}"),
+            format!("  {trireme} down{flag}"),
+        ]);
+        if let Some(Ready::Socket(path)) = processes.iter().find(|p| p.name == "containerd-1").map(|p| &p.ready) {
+            lines.push("\nTo inspect node-1's containers:".to_owned());
+            lines.push(format!("  export CONTAINERD_ADDRESS={}\n  ctr -n k8s.io tasks ls", shell::quoted(path)));
         }
-        Ok(())
+        terminal::line(terminal::plain(&lines.join("\n")))
     }
 }

@@ -5,7 +5,7 @@ use std::{fs, net::Ipv4Addr, path::PathBuf};
 use anyhow::Context as _;
 use trireme_pki::{AuthorityName, Identity, Pair, Pki};
 
-use super::ports::Ports;
+use super::{ports::Ports, store_identity::StoreIdentity};
 use crate::{
     bus,
     node::Containerd,
@@ -19,6 +19,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) instance: &'a Instance,
     pub(crate) ports: &'a Ports,
     pub(crate) pki: &'a Pki,
+    pub(super) store: &'a StoreIdentity,
     /// The folder of our programs.
     pub(crate) programs: PathBuf,
     pub(crate) otlp: Option<&'a str>,
@@ -47,7 +48,8 @@ pub(crate) fn worker(n: u8) -> String {
 
 /// Every port that the control plane and the nodes need.
 pub(crate) fn port_names(store_members: u8, workers: u8, nodes: impl Iterator<Item = u8>) -> Vec<String> {
-    let mut names: Vec<String> = ["resources", "nats", "scheduler", "dns", "dns-health"].map(str::to_owned).into();
+    let mut names: Vec<String> =
+        ["resources", "nats", "scheduler", "dns", "dns-health", "relay"].map(str::to_owned).into();
     names.extend((1..=workers).map(worker));
     for n in 1..=store_members {
         names.extend(["", "peer", "health"].map(|role| store_port(n, role)));
@@ -124,18 +126,19 @@ impl Plan<'_> {
         let pair = self.pki.issue(&Identity::store_member(&format!("store-{n}"), &[]))?;
         let Pair { cert, key } = &pair;
         let authority = self.pki.authority_file(AuthorityName::Store);
-        let members = (1..=self.instance.store_members)
-            .map(|m| Ok(format!("store-{m}={}", url(self.ports.get(&store_port(m, "peer"))?))))
-            .collect::<anyhow::Result<Vec<_>>>()?;
+        let StoreIdentity { token, peer_urls } = self.store;
+        let members: Vec<_> = peer_urls.iter().zip(1..).map(|(url, m)| format!("store-{m}={url}")).collect();
+        // Nothing dials a single member, so it can listen on another port than it advertises.
+        let advertised = peer_urls.get(usize::from(n) - 1).context("store.json lacks a member")?;
         let mut arguments = vec![
             format!("--name=store-{n}"),
             format!("--data-dir={}", self.state.data(&format!("store-{n}")).display()),
             format!("--listen-client-urls={}", url(client)),
             format!("--advertise-client-urls={}", url(client)),
             format!("--listen-peer-urls={}", url(peer)),
-            format!("--initial-advertise-peer-urls={}", url(peer)),
+            format!("--initial-advertise-peer-urls={advertised}"),
             format!("--initial-cluster={}", members.join(",")),
-            format!("--initial-cluster-token=trireme-{}", self.instance.id),
+            format!("--initial-cluster-token={token}"),
             format!("--cert-file={}", cert.display()),
             format!("--key-file={}", key.display()),
             format!("--trusted-ca-file={}", authority.display()),

@@ -2,11 +2,20 @@
 //!
 //! Everything is made idempotently by `ip` and `nft`, and carries the instance's id in its name.
 
+pub(crate) mod firewall;
+pub(crate) mod systemd;
+
 use std::{collections::BTreeSet, io, path::Path, process::Stdio};
 
 use anyhow::{Context as _, anyhow, bail};
 
 use crate::{faults::Faults, program, state::Instance};
+
+const ETHERNET_MTU: u32 = 1500;
+
+pub(crate) fn is_root() -> bool {
+    nix::unistd::geteuid().is_root()
+}
 
 /// Runs a program; an error says what it said.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
@@ -31,8 +40,31 @@ pub(crate) fn addresses() -> anyhow::Result<String> {
 }
 
 /// Whether this network namespace has such an interface (sysfs may show the namespace that mounted it).
-fn has_link(name: &str) -> bool {
+pub(crate) fn has_link(name: &str) -> bool {
     links().iter().any(|link| link == name)
+}
+
+/// The MTU of the route to the internet, which is lower behind a VPN; at most Ethernet's.
+fn uplink_mtu() -> u32 {
+    // A lookup of a documentation address, which honors policy routing. Nothing is sent.
+    let route = run("ip", &["-o", "route", "get", "203.0.113.1"]).unwrap_or_default();
+    let limits = [field(&route, "mtu").and_then(|mtu| mtu.parse().ok()), field(&route, "dev").and_then(link_mtu)];
+    limits.into_iter().flatten().fold(ETHERNET_MTU, u32::min)
+}
+
+fn link_mtu(link: &str) -> Option<u32> {
+    field(&run("ip", &["-o", "link", "show", "dev", link]).ok()?, "mtu")?.parse().ok()
+}
+
+/// The word after `name` in the output of `ip`.
+fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.split_whitespace().skip_while(|word| *word != name).nth(1)
+}
+
+/// A fixed address for the bridge. Otherwise udev or a new port changes it, and nodes keep sending to the old one.
+fn mac_address(instance: &Instance) -> String {
+    let [a, b, c] = instance.network;
+    format!("02:74:{a:02x}:{b:02x}:{c:02x}:01")
 }
 
 /// The bridge with this machine's address, forwarding on, and the nodes' way out masqueraded. What stays on this machine keeps
@@ -40,11 +72,14 @@ fn has_link(name: &str) -> bool {
 pub(crate) fn ensure_bridge(instance: &Instance) -> anyhow::Result<()> {
     let bridge = instance.bridge();
     if !has_link(&bridge) {
-        run("ip", &["link", "add", &bridge, "type", "bridge"])?;
+        run("ip", &["link", "add", &bridge, "address", &mac_address(instance), "type", "bridge"])?;
+        // Only for a new bridge: running Pods keep their MTU.
+        run("ip", &["link", "set", &bridge, "mtu", &uplink_mtu().to_string()])?;
     }
     run("ip", &["addr", "replace", &format!("{}/24", instance.host_address()), "dev", &bridge])?;
     run("ip", &["link", "set", &bridge, "up"])?;
-    std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("cannot turn IPv4 forwarding on")?;
+    firewall::allow_forwarding(&bridge)?;
+    std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("failed to enable IPv4 forwarding")?;
     let table = table(instance);
     let [a, b, c] = instance.network;
     let rules = format!(
@@ -73,7 +108,9 @@ pub(crate) fn ensure_namespace(instance: &Instance, n: u8) -> anyhow::Result<()>
     inside(&["link", "set", "lo", "up"])?;
     let veth = veth(instance, n);
     if !has_link(&veth) {
-        run("ip", &["link", "add", &veth, "type", "veth", "peer", "name", "eth0", "netns", &namespace])?;
+        let mtu = link_mtu(&instance.bridge()).unwrap_or(ETHERNET_MTU).to_string();
+        let peer = ["peer", "name", "eth0", "mtu", &mtu, "netns", &namespace];
+        run("ip", &[["link", "add", &veth, "mtu", &mtu, "type", "veth"], peer].concat())?;
     }
     run("ip", &["link", "set", &veth, "master", &instance.bridge(), "up"])?;
     inside(&["addr", "replace", &format!("{}/24", instance.node_address(n)), "dev", "eth0"])?;
@@ -92,10 +129,12 @@ pub(crate) fn remove(id: &str, faults: &mut Faults) {
     let carries = |name: &str| name.split('-').any(|part| part == id);
     for link in links().iter().filter(|name| carries(name)) {
         // The other end of a pair may have taken it along.
+        let deleted = run("ip", &["link", "del", link]);
         if has_link(link) {
-            faults.note(run("ip", &["link", "del", link]).map(drop));
+            faults.note(deleted);
         }
     }
+    faults.note(firewall::revoke_forwarding(&format!("trb-{id}")));
     for line in faults.note(run("nft", &["list", "tables"])).unwrap_or_default().lines() {
         if let ["table", family, name] = line.split_whitespace().collect::<Vec<_>>().as_slice()
             && carries(name)

@@ -1,0 +1,64 @@
+//! A minimal client for the instance's API server, authenticated as the administrator.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use http::{Request, header};
+use serde_json::Value;
+use trireme_pki::{AuthorityName, Pki};
+
+use crate::{request, state::State};
+
+/// Longer than an admission webhook may take.
+const TIMEOUT: Duration = Duration::from_secs(35);
+
+/// The client.
+pub(crate) struct Admin {
+    port: u16,
+    ca: PathBuf,
+    token: String,
+}
+
+impl Admin {
+    /// Reads the port and the credentials from the state directory.
+    pub(crate) fn open(state: &State) -> anyhow::Result<Self> {
+        let port = *state.ports()?.get("apiserver").context("ports.json lacks the API server's port")?;
+        let pki = Pki::open(&state.pki())?;
+        Ok(Self { port, ca: pki.authority_file(AuthorityName::Cluster), token: pki.admin_token()? })
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {
+        self.send(Request::get(path), Bytes::new()).await
+    }
+
+    /// Creates or updates an object by server-side apply.
+    pub(crate) async fn apply(&self, path: &str, object: &Value) -> anyhow::Result<Value> {
+        let request = Request::patch(format!("{path}?fieldManager=trireme&force=true&fieldValidation=Strict"));
+        self.send(request.header(header::CONTENT_TYPE, "application/apply-patch+yaml"), object.to_string().into()).await
+    }
+
+    async fn send(&self, request: http::request::Builder, body: Bytes) -> anyhow::Result<Value> {
+        let request = request.header(header::AUTHORIZATION, format!("Bearer {}", self.token)).body(body)?;
+        let exchange = async { request::send(request::connect_tls(self.port, &self.ca).await?, request).await };
+        let response = tokio::time::timeout(TIMEOUT, exchange).await.context("the API server did not respond")??;
+        let body = serde_json::from_slice::<Value>(response.body());
+        if !response.status().is_success() {
+            match body.unwrap_or_default()["message"].as_str() {
+                Some(message) => bail!("{message}"),
+                None => bail!("{}", response.status()),
+            }
+        }
+        Ok(body?)
+    }
+}
+
+/// Checks that an object's condition is True; the error is the condition's message.
+pub(crate) fn condition(object: &Value, kind: &str) -> anyhow::Result<()> {
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    let condition = conditions.find(|c| c["type"] == kind).with_context(|| format!("no {kind} condition yet"))?;
+    if condition["status"] != "True" {
+        bail!("{}", condition["message"].as_str().unwrap_or_default());
+    }
+    Ok(())
+}

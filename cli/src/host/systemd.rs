@@ -1,0 +1,144 @@
+//! Transient systemd units of an instance.
+//!
+//! `up` moves itself into a scope, which the processes it starts inherit, so they outlive the login session. Containers
+//! run in cgroups that systemd does not manage, and would hold up a shutdown until its final timeout. A service that is
+//! stopped before the scopes therefore runs `trireme down`.
+
+use std::{
+    fs,
+    io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, ensure};
+
+use super::run;
+use crate::{
+    process::POLL,
+    shell,
+    state::{RUN, State},
+};
+
+/// How long systemd may take to move this process into its scope.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Registers the instance with systemd. Does nothing without systemd or without root.
+pub(crate) fn register(state: &State) -> anyhow::Result<()> {
+    if !Path::new("/run/systemd/system").is_dir() || !super::is_root() {
+        return Ok(());
+    }
+    let service = service(state);
+    let binary = std::env::current_exe().context("failed to locate the trireme binary")?;
+    write_stop_script(state, &stop_script(state, &binary)).context(RUN)?;
+    if !is_active(&service) {
+        let script = stop_script_path(state);
+        start(
+            &service,
+            &[
+                &["Description", "s", "Trireme cluster"],
+                &["Type", "s", "oneshot"],
+                &["RemainAfterExit", "b", "true"],
+                &["CollectMode", "s", "inactive-or-failed"],
+                &["After", "as", "1", "network.target"],
+                &["RequiresMountsFor", "as", "2", plain_ancestor(state.root()), plain_ancestor(&binary)],
+                &["ExecStop", "a(sasb)", "1", "/bin/sh", "2", "/bin/sh", &script.to_string_lossy(), "false"],
+            ],
+        )?;
+    }
+    enter_scope(state)
+}
+
+/// Removes the service. Scopes disappear with their last process.
+pub(crate) fn unregister(state: &State) -> anyhow::Result<()> {
+    let (service, script) = (service(state), stop_script_path(state));
+    // The script deletes itself before it runs `down`, and `down` empties it before it stops the service, so neither
+    // waits for the other.
+    if !script.exists() {
+        return Ok(());
+    }
+    write_stop_script(state, "").context(RUN)?;
+    if is_active(&service) {
+        run("systemctl", &["stop", &service])?;
+    }
+    fs::remove_file(script).context(RUN)
+}
+
+fn is_active(unit: &str) -> bool {
+    run("systemctl", &["is-active", "--quiet", unit]).is_ok()
+}
+
+fn service(state: &State) -> String {
+    format!("trireme-{}.service", state.id())
+}
+
+/// The longest part of a path that needs no quoting. systemd mangles special characters in the properties of a transient
+/// unit when it reloads.
+fn plain_ancestor(path: &Path) -> &str {
+    let is_plain = |text: &&str| text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+    path.ancestors().filter_map(Path::to_str).find(is_plain).unwrap_or("/")
+}
+
+fn stop_script_path(state: &State) -> PathBuf {
+    state.run().with_extension("stop")
+}
+
+fn write_stop_script(state: &State, text: &str) -> io::Result<()> {
+    fs::create_dir_all(RUN)?;
+    let mut file =
+        fs::File::options().create(true).write(true).truncate(true).mode(0o600).open(stop_script_path(state))?;
+    file.write_all(text.as_bytes())
+}
+
+/// The service's `ExecStop`. If the binary has been removed, it still kills the containers (cgroup v2).
+fn stop_script(state: &State, binary: &Path) -> String {
+    let [binary, root] = [binary, state.root()].map(shell::quoted);
+    let kill = format!("echo 1 | tee /sys/fs/cgroup/trireme-{}-n*/cgroup.kill", state.id());
+    format!("rm \"$0\"\n{binary} down --state-dir {root} || {kill}\n")
+}
+
+fn enter_scope(state: &State) -> anyhow::Result<()> {
+    let scope = format!("trireme-{}-{}.scope", state.id(), jiff::Timestamp::now().as_millisecond());
+    start(
+        &scope,
+        &[
+            &["Description", "s", "Trireme processes"],
+            &["PIDs", "au", "1", &std::process::id().to_string()],
+            // Units stop in reverse order.
+            &["Before", "as", "1", &service(state)],
+            // Implies OOMPolicy=continue, which older versions reject for scopes.
+            &["Delegate", "b", "true"],
+            &["TasksMax", "t", &u64::MAX.to_string()],
+            &["TimeoutStopUSec", "t", "10000000"],
+            &["CollectMode", "s", "inactive-or-failed"],
+        ],
+    )?;
+    // The call only queues a job.
+    let deadline = Instant::now() + TIMEOUT;
+    while !fs::read_to_string("/proc/self/cgroup")?.contains(&scope) {
+        ensure!(Instant::now() < deadline, "{scope} did not start within {} s", TIMEOUT.as_secs());
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
+
+/// Starts a transient unit. Each property is a name, a D-Bus signature and a value, in `busctl` syntax.
+fn start(unit: &str, properties: &[&[&str]]) -> anyhow::Result<()> {
+    let manager = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
+    let method = ["StartTransientUnit", "ssa(sv)a(sa(sv))", unit, "fail", &properties.len().to_string()];
+    run("busctl", &[&["call", "--"][..], &manager, &method, &properties.concat(), &["0"]].concat()).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn special_characters_are_quoted_for_the_shell_and_withheld_from_systemd() {
+        let state = State::lost(Path::new("/absent/it's ${HOME}")).unwrap();
+        let script = stop_script(&state, Path::new("/my bin/trireme"));
+        assert!(script.contains(r"'/my bin/trireme' down --state-dir '/absent/it'\''s ${HOME}' ||"), "{script}");
+        assert_eq!(plain_ancestor(state.root()), "/absent");
+    }
+}

@@ -1,0 +1,161 @@
+//! `trireme relay` (internal): makes services on the host's loopback interface reachable from nodes and Pods.
+//!
+//! It listens inside each node's network namespace on the address that the service has on the host, so that
+//! `/etc/resolv.conf`, URLs and certificates are valid there unchanged. Pods have their own loopback interface, and reach
+//! the resolver at the bridge address instead.
+
+use std::{
+    fs::File,
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::{Context as _, anyhow};
+use nix::sched::{CloneFlags, setns};
+use tokio::{
+    net::{TcpListener, TcpStream, UdpSocket},
+    sync::Semaphore,
+};
+
+const DNS_PORT: u16 = 53;
+const DNS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Concurrent connections or queries per listener.
+const LIMIT: usize = 256;
+/// The pause after a failed accept or receive, such as when file descriptors run out.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The command line, which `up` generates.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Network namespace to listen in. Repeatable.
+    #[arg(long)]
+    namespace: Vec<String>,
+    /// Loopback address of a DNS resolver. Repeatable.
+    #[arg(long)]
+    resolver: Vec<IpAddr>,
+    /// Loopback address of a TCP service. Repeatable.
+    #[arg(long)]
+    tcp: Vec<SocketAddr>,
+    /// Address at which Pods reach the resolvers.
+    #[arg(long)]
+    bridge_address: Ipv4Addr,
+    /// Loopback port that accepts connections once the relay is ready.
+    #[arg(long)]
+    health_port: u16,
+}
+
+/// Relays until the process is terminated.
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let resolvers: Vec<SocketAddr> = options.resolver.iter().map(|ip| (*ip, DNS_PORT).into()).collect();
+    for namespace in &options.namespace {
+        // A socket stays in the namespace that it was created in; the tasks run on the main thread, in the host's.
+        let bind = || {
+            setns(File::open(Path::new("/run/netns").join(namespace))?, CloneFlags::CLONE_NEWNET)?;
+            let _runtime = runtime.enter();
+            for address in &resolvers {
+                listen_dns(*address, &resolvers)?;
+            }
+            for address in &options.tcp {
+                // `localhost` has two addresses, and the service may listen on only one.
+                let others = options.tcp.iter().filter(|other| other.port() == address.port() && *other != address);
+                let targets: Vec<_> = std::iter::once(address).chain(others).copied().collect();
+                tolerate(*address, listen_tcp(*address, targets.into()))?;
+            }
+            anyhow::Ok(())
+        };
+        let bound = std::thread::scope(|scope| scope.spawn(bind).join());
+        bound.map_err(|_| anyhow!("thread panicked")).flatten().with_context(|| format!("namespace {namespace}"))?;
+    }
+    runtime.block_on(async {
+        if !resolvers.is_empty() {
+            listen_dns((options.bridge_address, DNS_PORT).into(), &resolvers)?;
+        }
+        let health = TcpListener::bind((Ipv4Addr::LOCALHOST, options.health_port)).await.context("health port")?;
+        loop {
+            if health.accept().await.is_err() {
+                tokio::time::sleep(BACKOFF).await;
+            }
+        }
+    })
+}
+
+/// Skips an address that is already served, as by a resolver bound to all interfaces, or that needs disabled IPv6.
+fn tolerate(address: SocketAddr, bound: io::Result<()>) -> anyhow::Result<()> {
+    match bound {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse || address.is_ipv6() => {
+            eprintln!("not relaying {address}: {error}");
+            Ok(())
+        }
+        bound => bound.with_context(|| format!("failed to listen on {address}")),
+    }
+}
+
+fn listen_dns(address: SocketAddr, resolvers: &[SocketAddr]) -> anyhow::Result<()> {
+    tolerate(address, listen_udp(address, resolvers.into()))?;
+    tolerate(address, listen_tcp(address, resolvers.into()))
+}
+
+fn listen_tcp(address: SocketAddr, targets: Arc<[SocketAddr]>) -> io::Result<()> {
+    let listener = std::net::TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    let (listener, permits) = (TcpListener::from_std(listener)?, Arc::new(Semaphore::new(LIMIT)));
+    tokio::spawn(async move {
+        while let Ok(permit) = permits.clone().acquire_owned().await {
+            let Ok((mut client, _)) = listener.accept().await else {
+                tokio::time::sleep(BACKOFF).await;
+                continue;
+            };
+            let targets = targets.clone();
+            // On an error the connection closes, which the client reports.
+            tokio::spawn(async move {
+                let _permit = permit;
+                let mut server = TcpStream::connect(&*targets).await?;
+                client.set_nodelay(true)?;
+                server.set_nodelay(true)?;
+                tokio::io::copy_bidirectional(&mut client, &mut server).await
+            });
+        }
+    });
+    Ok(())
+}
+
+fn listen_udp(address: SocketAddr, resolvers: Arc<[SocketAddr]>) -> io::Result<()> {
+    let socket = std::net::UdpSocket::bind(address)?;
+    socket.set_nonblocking(true)?;
+    let (socket, permits) = (Arc::new(UdpSocket::from_std(socket)?), Arc::new(Semaphore::new(LIMIT)));
+    tokio::spawn(async move {
+        let mut buffer = vec![0; u16::MAX.into()];
+        while let Ok(permit) = permits.clone().acquire_owned().await {
+            let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
+                tokio::time::sleep(BACKOFF).await;
+                continue;
+            };
+            let (query, socket, resolvers) = (buffer[..length].to_vec(), socket.clone(), resolvers.clone());
+            tokio::spawn(async move {
+                let _permit = permit;
+                for resolver in resolvers.iter() {
+                    if let Ok(response) = exchange(&query, *resolver).await {
+                        // DNS clients retry.
+                        let _lost = socket.send_to(&response, client).await;
+                        return;
+                    }
+                }
+            });
+        }
+    });
+    Ok(())
+}
+
+async fn exchange(query: &[u8], resolver: SocketAddr) -> io::Result<Vec<u8>> {
+    let socket = UdpSocket::bind(if resolver.is_ipv4() { "127.0.0.1:0" } else { "[::1]:0" }).await?;
+    socket.connect(resolver).await?;
+    socket.send(query).await?;
+    let mut response = vec![0; u16::MAX.into()];
+    let length = tokio::time::timeout(DNS_TIMEOUT, socket.recv(&mut response)).await??;
+    response.truncate(length);
+    Ok(response)
+}

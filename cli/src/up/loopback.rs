@@ -1,0 +1,153 @@
+//! Finds the services on the host's loopback interface that nodes and Pods depend on, and plans their [`crate::relay`].
+
+use std::{
+    collections::BTreeSet,
+    env, fs,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+};
+
+use anyhow::Context as _;
+
+use super::{options::Options, services::Plan};
+use crate::process::{Process, Ready};
+
+/// The name of the process and of its health port.
+pub(super) const RELAY: &str = "relay";
+/// Environment variables with URLs that a node's processes connect to.
+const URL_VARIABLES: [&str; 6] = [
+    "OTEL_EXPORTER_OTLP_ENDPOINT",
+    "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "http_proxy",
+    "https_proxy",
+];
+
+/// The relay process, if the instance needs one.
+pub(super) fn relay(plan: &Plan<'_>, options: &Options) -> anyhow::Result<Option<Process>> {
+    let instance = plan.instance;
+    let namespaced: Vec<u8> = instance.nodes.iter().filter(|(_, shares)| !**shares).map(|(n, _)| *n).collect();
+    let mut arguments: Vec<String> =
+        resolvers(&host_resolv_conf()).iter().map(|resolver| format!("--resolver={resolver}")).collect();
+    if !namespaced.is_empty() {
+        let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
+        let services: BTreeSet<_> = urls(options).iter().flat_map(|url| addresses(url, &hosts)).collect();
+        arguments.extend(services.iter().map(|address| format!("--tcp={address}")));
+    }
+    if arguments.is_empty() || instance.nodes.is_empty() {
+        return Ok(None);
+    }
+    let port = plan.ports.get(RELAY)?;
+    arguments.insert(0, RELAY.to_owned());
+    arguments.extend(namespaced.iter().map(|n| format!("--namespace={}", instance.namespace(*n))));
+    arguments.extend([format!("--bridge-address={}", instance.host_address()), format!("--health-port={port}")]);
+    Ok(Some(Process {
+        name: RELAY.to_owned(),
+        program: env::current_exe().context("failed to locate the trireme binary")?,
+        arguments,
+        environment: Vec::new(),
+        namespace: None,
+        ready: Ready::Tcp(port),
+    }))
+}
+
+/// Writes the kubelets' resolv.conf, unless Pods can use the host's.
+pub(super) fn write_resolv_conf(plan: &Plan<'_>) -> anyhow::Result<Option<PathBuf>> {
+    let Some(text) = pod_resolv_conf(&host_resolv_conf(), plan.instance.host_address()) else { return Ok(None) };
+    let file = plan.state.root().join("resolv.conf");
+    crate::state::write_atomically(&file, text.as_bytes())?;
+    Ok(Some(file))
+}
+
+fn host_resolv_conf() -> String {
+    String::from_utf8_lossy(&fs::read("/etc/resolv.conf").unwrap_or_default()).into_owned()
+}
+
+fn nameserver(line: &str) -> Option<&str> {
+    line.trim_start().strip_prefix("nameserver")?.split_whitespace().next()
+}
+
+/// The loopback address that a connection to `text` goes to.
+fn loopback(text: &str) -> Option<IpAddr> {
+    let address: IpAddr = text.parse().ok()?;
+    if address.is_unspecified() { Some(Ipv4Addr::LOCALHOST.into()) } else { address.is_loopback().then_some(address) }
+}
+
+/// The loopback name servers of a resolv.conf. A file that lists no server means 127.0.0.1.
+fn resolvers(resolv_conf: &str) -> Vec<IpAddr> {
+    let listed: Vec<&str> = resolv_conf.lines().filter_map(nameserver).collect();
+    if listed.is_empty() { vec![Ipv4Addr::LOCALHOST.into()] } else { listed.into_iter().filter_map(loopback).collect() }
+}
+
+fn pod_resolv_conf(host: &str, bridge: Ipv4Addr) -> Option<String> {
+    if resolvers(host).is_empty() {
+        return None;
+    }
+    let is_loopback = |line: &&str| nameserver(line).and_then(loopback).is_some();
+    let relay = format!("nameserver {bridge}");
+    let mut lines: Vec<&str> = host.lines().filter(|line| !is_loopback(line)).collect();
+    lines.insert(host.lines().position(|line| is_loopback(&line)).unwrap_or_default(), &relay);
+    Some(lines.join("\n") + "\n")
+}
+
+/// The collector, proxies, and the configured registries with their mirrors.
+fn urls(options: &Options) -> Vec<String> {
+    let mut urls: Vec<String> = URL_VARIABLES.iter().filter_map(|name| env::var(name).ok()).collect();
+    urls.extend(options.otlp.clone());
+    urls.extend(options.set.iter().filter(|set| set.flag == "otlp-endpoint").map(|set| set.value.clone()));
+    for registry in options.containerd.registry_directories().iter().flat_map(fs::read_dir).flatten().flatten() {
+        urls.push(registry.file_name().to_string_lossy().into_owned());
+        let text = fs::read_to_string(registry.path().join("hosts.toml")).unwrap_or_default();
+        let lines = text.lines().map(str::trim).filter(|line| line.starts_with("server") || line.starts_with("[host."));
+        urls.extend(lines.filter_map(|line| line.split(['"', '\'']).nth(1)).map(str::to_owned));
+    }
+    urls
+}
+
+/// The loopback addresses of a URL or `HOST[:PORT]`, given the content of /etc/hosts.
+fn addresses(url: &str, hosts: &str) -> Vec<SocketAddr> {
+    let Ok(url) = url.parse::<http::Uri>() else { return Vec::new() };
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });
+    let listed = hosts.lines().filter_map(|line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        words.next().filter(|_| words.any(|name| name.eq_ignore_ascii_case(host)))
+    });
+    let literal = if host == "localhost" || host.ends_with(".localhost") { "127.0.0.1" } else { host };
+    listed.chain([literal]).filter_map(loopback).map(|address| (address, port).into()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pods_get_the_bridge_address_in_place_of_loopback_resolvers() {
+        for (host, pod) in [
+            ("nameserver 192.0.2.1\n# nameserver 127.0.0.1\n", None),
+            ("nameserver 127.0.0.53\nsearch lan", Some("nameserver 10.200.7.1\nsearch lan\n")),
+            ("nameserver ::1\nnameserver\t127.0.0.1\n", Some("nameserver 10.200.7.1\n")),
+            ("nameserver 192.0.2.1\nnameserver ::1\n", Some("nameserver 192.0.2.1\nnameserver 10.200.7.1\n")),
+            ("", Some("nameserver 10.200.7.1\n")),
+        ] {
+            assert_eq!(pod_resolv_conf(host, Ipv4Addr::new(10, 200, 7, 1)).as_deref(), pod, "{host}");
+        }
+    }
+
+    #[test]
+    fn only_loopback_services_are_relayed() {
+        let hosts = "::1 localhost\n127.0.1.1 laptop # remote\n192.0.2.1 remote\n";
+        for (url, expected) in [
+            ("http://127.0.0.1:4317", &["127.0.0.1:4317"][..]),
+            ("http://0.0.0.0:4317", &["127.0.0.1:4317"]),
+            ("http://user:secret@[::1]", &["[::1]:80"]),
+            ("localhost:5000", &["[::1]:5000", "127.0.0.1:5000"]),
+            ("https://laptop/v2", &["127.0.1.1:443"]),
+            ("http://remote:4317", &[]),
+            ("", &[]),
+        ] {
+            assert_eq!(addresses(url, hosts).iter().map(ToString::to_string).collect::<Vec<_>>(), expected, "{url}");
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Adopts a state directory that was moved or copied.
+//!
+//! The instance's ID follows its path, so a copy never shares kernel names with its original. Everything else that still
+//! refers to the former location is discarded here; API objects, certificates, images and volumes stay.
+
+use std::{fs, path::Path};
+
+use anyhow::{Context as _, anyhow, ensure};
+use nix::{
+    mount::{MsFlags, mount},
+    sched::{CloneFlags, unshare},
+};
+
+use super::{TIMEOUT, node::Node, ports, screen::Screen, services::Plan, store_identity::StoreIdentity};
+use crate::{
+    cri, down,
+    process::{self, Process},
+    ready, shell,
+    state::State,
+};
+
+/// Host directories through which container records lead to running containers.
+const SHARED: [&str; 3] = ["/run/netns", "/run/containerd", "/var/lib/cni"];
+/// A CNI configuration whose teardown does nothing.
+const NO_NETWORK: &str = r#"{"cniVersion": "0.3.1", "name": "none", "plugins": [{"type": "loopback"}]}"#;
+
+/// Prepares the directory for use at its current path. Must run before `instance.json` gets the new ID.
+pub(super) fn adopt(state: &State, screen: &Screen) -> anyhow::Result<()> {
+    let known = state.instance()?;
+    if let Some(known) = &known
+        && !state.ports()?.is_empty()
+    {
+        StoreIdentity::open(state, known)?;
+    }
+    if known.as_ref().is_some_and(|known| known.id == state.id()) {
+        return Ok(());
+    }
+    ensure!(
+        process::started_from(state.root())?.is_empty(),
+        "a cluster whose state directory was moved or deleted from this path is still running; \
+         stop it with `trireme down --state-dir {}`",
+        shell::quoted(state.root())
+    );
+    if known.is_some() {
+        screen.say("The state directory was moved or copied; adopting it.")?;
+        down::stop(state)?;
+        ports::release(state)?;
+    }
+    Ok(())
+}
+
+/// Removes the container records and Pod addresses that node `n` has from a former location. In a copy they describe the
+/// original's running Pods, whose networks the kubelet would otherwise tear down.
+pub(super) fn reset_node(plan: &Plan<'_>, n: u8, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
+    let state = plan.state;
+    let cni = state.node(n).join("cni");
+    let names = fs::read_dir(&cni).into_iter().flatten().flatten().filter_map(|e| e.file_name().into_string().ok());
+    let ids = names.filter_map(|name| Some(name.strip_prefix("10-trireme-")?.strip_suffix(".conflist")?.to_owned()));
+    let former: Vec<String> = ids.filter(|id| *id != plan.instance.id && u32::from_str_radix(id, 16).is_ok()).collect();
+    if former.is_empty() {
+        return Ok(());
+    }
+    let node = Node::new(plan, n);
+    let mut containerd = Process { namespace: None, ..node.containerd()? };
+    // Different flags make the next `up` restart it if this one is interrupted.
+    containerd.arguments.push(format!("--address={}", node.socket().display()));
+    let processes = [format!("kubelet-{n}"), containerd.name.clone()];
+    process::stop(state, &processes)?;
+    // containerd uses the first file by name.
+    let placeholder = cni.join("00-none.conflist");
+    fs::write(&placeholder, NO_NETWORK)?;
+    let removed = start_isolated(&containerd, state)
+        .and_then(|()| runtime.block_on(ready::wait(&containerd, &[&containerd], state, TIMEOUT)))
+        .and_then(|()| cri::remove_pods(&node.socket()));
+    process::stop(state, &processes)?;
+    fs::remove_file(&placeholder)?;
+    removed?;
+    for id in former {
+        let addresses = state.node(n).join(format!("ipam/trireme-{id}"));
+        if addresses.exists() {
+            fs::remove_dir_all(addresses)?;
+        }
+        fs::remove_file(cni.join(format!("10-trireme-{id}.conflist")))?;
+    }
+    Ok(())
+}
+
+/// Starts containerd in a mount namespace in which the host looks freshly booted.
+fn start_isolated(containerd: &Process, state: &State) -> anyhow::Result<()> {
+    let start = || {
+        let none: Option<&str> = None;
+        // This affects only the calling thread and the processes it starts.
+        unshare(CloneFlags::CLONE_NEWNS)?;
+        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
+        for directory in SHARED.into_iter().filter(|directory| Path::new(directory).is_dir()) {
+            mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), none).context(directory)?;
+        }
+        containerd.start(state).map(drop)
+    };
+    std::thread::scope(|scope| scope.spawn(start).join()).map_err(|_| anyhow!("thread panicked"))?
+}

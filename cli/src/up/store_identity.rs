@@ -1,0 +1,63 @@
+//! The flags that the store derives its cluster and member IDs from. They are recorded once, in `store.json`, because the
+//! instance's ID and ports change when its state directory is moved or copied.
+
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::services::store_port;
+use crate::state::{self, Instance, State};
+
+/// The store's bootstrap flags.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoreIdentity {
+    /// `--initial-cluster-token`.
+    pub(super) token: String,
+    /// The advertised peer URL of each member, in order.
+    pub(super) peer_urls: Vec<String>,
+}
+
+/// The part of a store's `member` file that is needed to check a token.
+#[derive(Deserialize)]
+struct Member {
+    member_id: u64,
+}
+
+impl StoreIdentity {
+    /// Reads the recorded identity, or records the one that follows from the instance's ports and data.
+    pub(super) fn open(state: &State, instance: &Instance) -> anyhow::Result<Self> {
+        let file = state.root().join("store.json");
+        if let Some(recorded) = state::read_json(&file)? {
+            return Ok(recorded);
+        }
+        let ports = state.ports()?;
+        let url = |n| ports.get(&store_port(n, "peer")).map(|port| format!("https://127.0.0.1:{port}"));
+        let peer_urls: Option<Vec<_>> = (1..=instance.store_members).map(url).collect();
+        let peer_urls = peer_urls.context("ports.json lacks a peer port of the store")?;
+        let mut token = format!("trireme-{}", instance.id);
+        // A damaged file is left for the store to report.
+        let member = |n| state::read_json::<Member>(&state.data(&format!("store-{n}")).join("member")).ok().flatten();
+        if let Some((url, id)) = peer_urls.iter().zip(1..).find_map(|(url, n)| Some((url, member(n)?.member_id)))
+            && member_id(url, &token) != id
+        {
+            eprintln!("recovering the store's cluster token from its data");
+            // Not found: the token was given with --set, which also overrides this one.
+            token = recover_token(url, id).unwrap_or(token);
+        }
+        let identity = Self { token, peer_urls };
+        state::write_json(&file, &identity)?;
+        Ok(identity)
+    }
+}
+
+/// The member ID as the store's data format 1 defines it.
+fn member_id(peer_url: &str, token: &str) -> u64 {
+    let digest = Sha256::digest(format!("{peer_url}\0{token}\0"));
+    digest.first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+/// Earlier versions derived the token from the directory's path and overwrote their only record of it after a move. It
+/// has 24 bits, few enough to try them all.
+fn recover_token(peer_url: &str, id: u64) -> Option<String> {
+    (0..1u32 << 24).map(|n| format!("trireme-{n:06x}")).find(|token| member_id(peer_url, token) == id)
+}
