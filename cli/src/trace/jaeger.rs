@@ -1,140 +1,165 @@
-//! Jaeger's query API.
+//! A client for Jaeger's stable HTTP API, `/api/v3`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use http::StatusCode;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::{JAEGER, Span};
+use super::{JAEGER, Span, otlp};
 use crate::access::{Resource, escape};
 
-/// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How far back a search goes.
+const LOOKBACK: SignedDuration = SignedDuration::from_hours(48);
+/// How far the cluster's clock may be ahead of this machine's.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(1);
+/// Traces fetched per operation in a search.
+const SEARCH_DEPTH: u32 = 100;
 
-/// A Jaeger that answers.
+/// A reachable Jaeger query service.
 pub(super) struct Jaeger {
     url: String,
 }
 
 impl Jaeger {
-    /// The one that was named, or the one of this machine if there is one.
-    pub(super) async fn find(named: Option<&str>) -> anyhow::Result<Option<Self>> {
-        let jaeger = Self { url: named.unwrap_or(JAEGER).trim_end_matches('/').to_owned() };
-        match (jaeger.get("/api/services").await, named) {
-            (Ok(_), _) => Ok(Some(jaeger)),
-            (Err(_), None) => Ok(None),
+    /// Connects to `url`, or to the local Jaeger if there is one.
+    pub(super) async fn find(url: Option<&str>) -> anyhow::Result<Option<Self>> {
+        let jaeger = Self { url: url.unwrap_or(JAEGER).trim_end_matches('/').to_owned() };
+        let is_plain = jaeger.url.starts_with("http://") && !jaeger.url.contains('@');
+        ensure!(is_plain, "--jaeger (TRIREME_JAEGER) must be an http:// URL without credentials");
+        match (jaeger.get("services").await, url) {
+            (Ok(Value::Object(_)), _) => Ok(Some(jaeger)),
+            (_, None) => Ok(None),
+            (Ok(_), Some(url)) => bail!("{url} does not serve Jaeger's /api/v3"),
             (Err(error), Some(_)) => Err(error),
         }
     }
 
-    async fn get(&self, path: &str) -> anyhow::Result<Value> {
-        let url = format!("{}{path}", self.url);
-        let body = fetch(&url).await.with_context(|| format!("Jaeger at {}", self.url))?;
-        Ok(serde_json::from_slice(&body)?)
-    }
-
-    /// The spans of a trace; none if Jaeger does not have it.
+    /// The spans of a trace; empty if Jaeger does not have it.
     pub(super) async fn trace(&self, id: &str) -> anyhow::Result<Vec<Span>> {
-        match self.get(&format!("/api/traces/{id}")).await {
-            Ok(answer) => Ok(read(&answer["data"][0])),
-            Err(error) if format!("{error:#}").contains("404") => Ok(Vec::new()),
-            Err(error) => Err(error),
-        }
+        let response = self.get(&format!("traces/{}", escape(id))).await?;
+        Ok(otlp::spans(&response["result"]).map(|(span, _)| span).collect())
     }
 
-    /// The newest trace in which somebody wrote this object.
+    /// The ID of the latest trace that wrote the object.
+    ///
+    /// Jaeger 2.13 ignores attributes in a v3 search, so this searches by operation and filters the results.
     pub(super) async fn newest(&self, resource: &Resource, namespace: &str, name: &str) -> anyhow::Result<String> {
-        let mut tags = json!({"k8s.resource": resource.name(), "k8s.object.name": name});
-        if resource.namespaced {
-            tags["k8s.namespace.name"] = json!(namespace);
+        let group_resource = resource.name();
+        let mut attributes = BTreeMap::from([("k8s.resource", group_resource.as_str()), ("k8s.object.name", name)]);
+        attributes.extend(resource.namespaced.then_some(("k8s.namespace.name", namespace)));
+        let listed = self.get("operations?service=apiserver").await?;
+        let operations = listed["operations"].as_array().into_iter().flatten().filter_map(|one| one["name"].as_str());
+        let mut newest = None;
+        for operation in operations.filter(|name| is_write(name, &resource.plural)).collect::<BTreeSet<_>>() {
+            let found = self.get(&search(operation, &attributes)).await?;
+            for (span, raw) in otlp::spans(&found["result"]).filter(|(span, _)| span.name == operation) {
+                if attributes.iter().all(|(key, value)| otlp::attribute(raw, key) == Some(value)) {
+                    newest = newest.max(raw["traceId"].as_str().map(|id| (span.start, id.to_owned())));
+                }
+            }
         }
-        let tags = escape(&tags.to_string());
-        let answer = self.get(&format!("/api/traces?service=apiserver&limit=100&lookback=2d&tags={tags}")).await?;
-        let traces = answer["data"].as_array().into_iter().flatten();
-        let written = traces.filter_map(|trace| {
-            let writes = |span: &&Span| ["POST", "PUT", "PATCH"].iter().any(|verb| span.name.starts_with(verb));
-            let first = read(trace).iter().filter(writes).map(|span| span.start).min()?;
-            Some((first, trace["traceID"].as_str()?.to_owned()))
-        });
-        let newest = written.max().map(|(_, id)| id);
-        newest.with_context(|| format!("Jaeger has no trace of {} {name}", resource.kind))
+        newest.map(|(_, id)| id).with_context(|| format!("Jaeger has no recent trace of {} {name}", resource.kind))
+    }
+
+    /// Returns null for 404, which is also how Jaeger reports an empty result.
+    async fn get(&self, path: &str) -> anyhow::Result<Value> {
+        let client: Client<HttpConnector, Empty<Bytes>> = Client::builder(TokioExecutor::new()).build_http();
+        let exchange = async {
+            let response = client.get(format!("{}/api/v3/{path}", self.url).parse()?).await?;
+            let status = response.status();
+            let body = response.into_body().collect().await?.to_bytes();
+            match status {
+                StatusCode::OK => serde_json::from_slice(&body).context("the response is not JSON"),
+                StatusCode::NOT_FOUND => Ok(Value::Null),
+                _ => bail!("{status}: {}", String::from_utf8_lossy(&body).trim()),
+            }
+        };
+        let result = tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| bail!("request timed out"));
+        result.with_context(|| format!("Jaeger at {}", self.url))
     }
 }
 
-fn read(trace: &Value) -> Vec<Span> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let spans = trace["spans"].as_array().into_iter().flatten();
-    let one = |span: &Value| {
-        let tag = |key: &str| span["tags"].as_array().into_iter().flatten().find(|tag| tag["key"] == key);
-        let parent = span["references"].as_array().into_iter().flatten().find(|r| {
-            // Links are references too, but of other traces, or none that it follows from.
-            r["refType"] == "CHILD_OF" && r["traceID"] == span["traceID"]
-        });
-        let failed = tag("error").is_some_and(|tag| tag["value"] == true || tag["value"] == "true");
-        let said = tag("otel.status_description").map(|tag| text(&tag["value"])).unwrap_or_default();
-        Span {
-            id: text(&span["spanID"]),
-            parent: parent.map(|parent| text(&parent["spanID"])).unwrap_or_default(),
-            service: text(&trace["processes"][text(&span["processID"])]["serviceName"]),
-            name: text(&span["operationName"]),
-            start: span["startTime"].as_u64().unwrap_or_default(),
-            duration: span["duration"].as_u64().unwrap_or_default(),
-            error: failed.then_some(said),
-        }
-    };
-    spans.map(one).collect()
+/// Whether an API server operation changes more than the status of this resource.
+fn is_write(operation: &str, plural: &str) -> bool {
+    let Some(("POST" | "PUT" | "PATCH", route)) = operation.split_once(' ') else { return false };
+    let (collection, subresource) = route.split_once("/{name}").unwrap_or((route, ""));
+    collection.rsplit('/').next() == Some(plural) && subresource != "/status"
 }
 
-/// `GET url` over plain HTTP.
-async fn fetch(url: &str) -> anyhow::Result<Bytes> {
-    let client: Client<HttpConnector, Empty<Bytes>> = Client::builder(TokioExecutor::new()).build_http();
-    let exchange = async {
-        let response = client.get(url.parse()?).await?;
-        let status = response.status();
-        let body = response.into_body().collect().await?.to_bytes();
-        if !status.is_success() {
-            bail!("{status}: {}", String::from_utf8_lossy(&body).trim());
-        }
-        Ok(body)
-    };
-    tokio::time::timeout(PATIENCE, exchange).await.context("no answer in time")?
+/// Sends each parameter under its current name and under the one that Jaeger 2.13 knows.
+fn search(operation: &str, attributes: &BTreeMap<&str, &str>) -> String {
+    let now = Timestamp::now();
+    let parameters = [
+        ("serviceName", "service_name", "apiserver".to_owned()),
+        ("operationName", "operation_name", escape(operation)),
+        ("startTimeMin", "start_time_min", (now - LOOKBACK).to_string()),
+        ("startTimeMax", "start_time_max", (now + CLOCK_SKEW).to_string()),
+        ("searchDepth", "num_traces", SEARCH_DEPTH.to_string()),
+    ];
+    let query = parameters.map(|(current, old, value)| format!("query.{current}={value}&query.{old}={value}"));
+    format!("traces?{}&query.attributes={}", query.join("&"), escape(&json!(attributes).to_string()))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
     use super::*;
 
-    #[test]
-    fn spans_are_read_as_jaeger_tells_them() {
-        let trace = json!({
-            "traceID": "t",
-            "processes": {"p1": {"serviceName": "apiserver"}},
-            "spans": [{
-                "traceID": "t", "spanID": "b", "operationName": "store.txn", "processID": "p1",
-                "startTime": 5, "duration": 2,
-                "references": [
-                    {"refType": "FOLLOWS_FROM", "traceID": "other", "spanID": "x"},
-                    {"refType": "CHILD_OF", "traceID": "t", "spanID": "a"},
-                ],
-                "tags": [{"key": "error", "type": "bool", "value": true},
-                         {"key": "otel.status_description", "type": "string", "value": "no leader"}],
-            }],
-        });
-        let wanted = Span {
-            id: "b".into(),
-            parent: "a".into(),
-            service: "apiserver".into(),
-            name: "store.txn".into(),
-            start: 5,
-            duration: 2,
-            error: Some("no leader".into()),
+    /// Serves only `/api/v3` and, like Jaeger 2.13, ignores attributes in a search.
+    fn serve() -> String {
+        const OPERATION: &str = "PUT /api/v1/nodes/{name}";
+        let write = |trace: &str, name: &str, start: &str| {
+            let attributes = [("k8s.resource", "nodes"), ("k8s.object.name", name)];
+            let attributes = attributes.map(|(key, value)| json!({"key": key, "value": {"stringValue": value}}));
+            json!({"traceId": trace, "name": OPERATION, "startTimeUnixNano": start, "attributes": attributes})
         };
-        assert_eq!(read(&trace), [wanted]);
-        assert_eq!(escape(r#"{"a":1}"#), "%7B%22a%22%3A1%7D");
+        let spans = [write("new", "a", "2000"), write("old", "a", "1000"), write("other", "b", "3000")];
+        let traces = json!({"result": {"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}});
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for mut client in listener.incoming().map_while(Result::ok) {
+                let lines = BufReader::new(&client).lines().map_while(Result::ok);
+                let head: String = lines.take_while(|line| !line.is_empty()).collect();
+                let (status, body) = match head.split([' ', '?']).nth(1).unwrap() {
+                    "/api/v3/services" => ("200 OK", json!({})),
+                    "/api/v3/operations" => ("200 OK", json!({"operations": [{"name": OPERATION}]})),
+                    "/api/v3/traces" | "/api/v3/traces/new" => ("200 OK", traces.clone()),
+                    _ => ("404 Not Found", json!({})),
+                };
+                write!(client, "HTTP/1.0 {status}\r\n\r\n{body}").unwrap();
+            }
+        });
+        url
+    }
+
+    #[tokio::test]
+    async fn the_latest_write_is_found_through_the_v3_api() {
+        let url = serve();
+        let jaeger = Jaeger::find(Some(&url)).await.unwrap().unwrap();
+        let mut nodes = Resource::default();
+        nodes.plural = "nodes".into();
+        assert_eq!(jaeger.newest(&nodes, "default", "a").await.unwrap(), "new");
+        assert_eq!(jaeger.trace("new").await.unwrap().len(), 3);
+        assert_eq!(jaeger.trace("unknown").await.unwrap(), []);
+        assert!(Jaeger::find(Some(&format!("{url}/wrong"))).await.is_err());
+    }
+
+    #[test]
+    fn only_writes_to_the_resource_are_searched() {
+        let operation = |verb: &str, rest: &str| format!("{verb} /api/v1/namespaces/{{namespace}}/pods{rest}");
+        assert!(is_write(&operation("POST", ""), "pods") && is_write(&operation("PATCH", "/{name}"), "pods"));
+        assert!(!is_write(&operation("GET", ""), "pods") && !is_write(&operation("PUT", "/{name}/status"), "pods"));
+        assert!(!is_write(&operation("POST", ""), "namespaces"));
     }
 }

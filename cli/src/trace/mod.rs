@@ -6,6 +6,7 @@
 
 mod find;
 mod jaeger;
+mod otlp;
 mod own;
 mod times;
 mod waterfall;
@@ -27,19 +28,19 @@ const JAEGER: &str = "http://127.0.0.1:16686";
 /// What to show.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Options {
-    /// `KIND/NAME`, or `KIND NAME`.
+    /// The object, as `KIND/NAME` or `KIND NAME`.
     #[arg(required = true, num_args = 1..=2, value_name = "KIND/NAME")]
     object: Vec<String>,
-    /// Jaeger's query API; by default http://127.0.0.1:16686 if that answers, else the services' own recent spans.
-    #[arg(long, value_name = "URL")]
+    /// Jaeger query URL; defaults to `http://127.0.0.1:16686` if it responds, else spans are read from the services.
+    #[arg(long, value_name = "URL", env = "TRIREME_JAEGER", hide_env_values = true)]
     jaeger: Option<String>,
-    /// The local instance whose services are asked for their spans.
+    /// State directory of the local cluster, used when Jaeger does not have the trace.
     #[arg(long, value_name = "DIR", default_value = ".trireme")]
     state_dir: PathBuf,
-    /// Shows every span, the short ones inside others too.
+    /// Show all spans, including short and internal ones.
     #[arg(long)]
     all: bool,
-    /// How to answer.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
@@ -79,7 +80,7 @@ async fn show(options: &Options) -> anyhow::Result<()> {
     let resources = Resources::read(&api).await.map_err(unreadable)?;
     let resource = resources.called(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
     let waits = why::explain_one(&api, &resources, kind, name).await?;
-    let jaeger = jaeger::Jaeger::find(options.jaeger.as_deref()).await?;
+    let jaeger = jaeger::Jaeger::find(options.jaeger.as_deref().filter(|url| !url.is_empty())).await?;
     let (id, spans, gap) = spans(options, &api, resource, name, jaeger.as_ref()).await?;
     match options.output {
         Output::Json => {
@@ -106,10 +107,9 @@ async fn spans(
     let id = match (find::intent(api, resource, name).await.map_err(unreadable)?, jaeger) {
         (Some(id), _) => id,
         (None, Some(jaeger)) => jaeger.newest(resource, &api.namespace, name).await?,
-        (None, None) => bail!(
-            "this API server does not tell which trace an object belongs to, and no Jaeger answers at {JAEGER}: name one with \
-             --jaeger"
-        ),
+        (None, None) => {
+            bail!("the API server reports no trace for this object and Jaeger is not at {JAEGER}; use --jaeger")
+        }
     };
     let mut spans = match jaeger {
         Some(jaeger) => jaeger.trace(&id).await?,
@@ -120,7 +120,7 @@ async fn spans(
         (spans, gap) = own::trace(api, &options.state_dir, &id).await?;
     }
     if spans.is_empty() {
-        bail!("trace {id} is not kept any more: services remember their last spans only; a Jaeger keeps them all");
+        bail!("trace {id} was not found; without Jaeger, only recent spans are available");
     }
     spans.sort_by_key(|span| (span.start, u64::MAX - span.duration));
     Ok((id, spans, gap))
@@ -128,8 +128,8 @@ async fn spans(
 
 fn now(waits: &Answer) -> String {
     match waits.component {
-        trireme_diagnosis::Component::None => format!("now: {}", waits.sentence),
-        component => format!("waits now for {component} ({}): {}", waits.reason, waits.sentence),
+        trireme_diagnosis::Component::None => format!("status: {}", waits.sentence),
+        component => format!("status: blocked by {component} ({}): {}", waits.reason, waits.sentence),
     }
 }
 

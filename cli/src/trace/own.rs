@@ -35,7 +35,7 @@ pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<(
     };
     let gap = pages
         .is_empty()
-        .then(|| format!("only the API server was asked: no instance lies in {} (--state-dir)", state.display()));
+        .then(|| format!("showing API server spans only: no cluster found in {} (--state-dir)", state.display()));
     // A thread each, since a thread that entered a namespace stays there.
     let asked: Vec<_> = pages
         .into_iter()

@@ -39,13 +39,13 @@ pub(super) fn draw(spans: &[Span], width: usize, all: bool) -> String {
         }
     }
     if spans.iter().all(|span| !span.parent.is_empty()) {
-        let _ = writeln!(text, "{:<SERVICE$} its beginning is not kept any more", "");
+        let _ = writeln!(text, "{:<SERVICE$} the root span is not available", "");
     }
     let left_out = spans.len() - shown.len();
     if left_out > 0 {
-        let _ = writeln!(text, "{:<SERVICE$} and {left_out} spans inside these (--all shows them)", "");
+        let _ = writeln!(text, "{:<SERVICE$} {left_out} more spans (use --all to show them)", "");
     }
-    let _ = writeln!(text, "\n{} in all; of these", duration(whole));
+    let _ = writeln!(text, "\ntotal {}; time by component:", duration(whole));
     for took in times::by_service(spans) {
         let _ = writeln!(text, "  {:<SERVICE$} {:>DURATION$}", took.service, duration(took.micros));
     }
@@ -162,7 +162,7 @@ mod tests {
         assert!(lines[0].starts_with("apiserver    apply ") && lines[0].ends_with(" 500.0 ms ██████████"), "{drawn}");
         assert!(lines[1].starts_with("controllers    reconcile "), "{drawn}");
         assert!(lines[1].ends_with(" 500.0 ms           ██████████"), "{drawn}");
-        assert!(lines[2].contains("2 spans inside"), "{drawn}");
+        assert!(lines[2].contains("2 more spans"), "{drawn}");
         assert!(draw(&spans, 0, true).contains("  authorize "));
     }
 
