@@ -14,7 +14,6 @@ const INDENT: usize = 4;
 
 fn main() -> Result<(), Error> {
     println!("cargo:rerun-if-changed=build.rs");
-    println!("cargo:rerun-if-changed=../../Cargo.lock");
     let mut lines = BTreeMap::new();
     if let Some(sources) = sources()? {
         visit(&sources, &mut lines)?;
@@ -32,15 +31,16 @@ fn main() -> Result<(), Error> {
 fn sources() -> Result<Option<PathBuf>, Error> {
     let cargo = env::var("CARGO")?;
     let manifest = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("Cargo.toml");
-    let output = Command::new(cargo)
-        .args(["metadata", "--offline", "--locked", "--format-version", "1", "--filter-platform"])
-        .arg(env::var("TARGET")?)
-        .arg("--manifest-path")
-        .arg(&manifest)
-        .output()?;
+    let mut command = Command::new(cargo);
+    command.args(["metadata", "--locked", "--format-version", "1", "--filter-platform", &env::var("TARGET")?]);
+    command.arg("--manifest-path").arg(&manifest);
+    // `cargo metadata` needs the dev-dependencies too, which a plain build or `cargo install` has not downloaded.
+    let offline = Command::new(command.get_program()).args(command.get_args()).arg("--offline").output()?;
+    let output = if offline.status.success() { offline } else { command.output()? };
     if !output.status.success() {
         // Without network and without a lock file there are no texts, and everything else works.
         println!("cargo:warning=no descriptions: {}", String::from_utf8_lossy(&output.stderr).trim());
+        println!("cargo:rerun-if-changed=../../Cargo.lock");
         return Ok(None);
     }
     let metadata: serde_json::Value = serde_json::from_slice(&output.stdout)?;

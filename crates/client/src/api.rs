@@ -232,7 +232,7 @@ impl<K: Object> Api<K> {
         if body.get("kind").and_then(Value::as_str) == Some("Status") {
             return Ok(None);
         }
-        serde_json::from_value(body).map(Some).map_err(|e| Error::decode(self.resource.kind.clone(), e))
+        decode(&self.resource.kind, &answer.body).map(Some)
     }
 
     /// Deletes what the options select.
@@ -244,6 +244,16 @@ impl<K: Object> Api<K> {
         request.options = options(selection)?;
         request.body = to_bytes(params)?;
         self.client.request(request).await.map(drop)
+    }
+
+    /// Reads a subresource, such as `scale`.
+    ///
+    /// # Errors
+    /// The request failed.
+    pub async fn get_subresource(&self, name: &str, subresource: &str) -> Result<Value, Error> {
+        let mut request = self.request("get", name);
+        subresource.clone_into(&mut request.subresource);
+        self.send(request).await
     }
 
     /// Creates through a subresource: binding, eviction, token.
@@ -275,7 +285,7 @@ impl<K: Object> Api<K> {
         if body.starts_with(begin.as_bytes()) {
             return Ok(body);
         }
-        let mut value = serde_json::to_value(object).map_err(|e| Error::encode(self.resource.kind.clone(), e))?;
+        let mut value: Value = decode(&self.resource.kind, &body)?;
         if let Some(fields) = value.as_object_mut() {
             fields.entry("apiVersion").or_insert_with(|| self.resource.api_version().into());
             fields.entry("kind").or_insert_with(|| self.resource.kind.clone().into());
@@ -289,9 +299,9 @@ fn options(params: &impl Serialize) -> Result<Value, Error> {
 }
 
 fn to_bytes(value: &impl Serialize) -> Result<Bytes, Error> {
-    serde_json::to_vec(value).map(Bytes::from).map_err(|e| Error::encode("body", e))
+    trireme_codecs::encode(value).map(Bytes::from).map_err(|e| Error::encode("body", e))
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &str, body: &[u8]) -> Result<T, Error> {
-    deep::from_slice(body).map_err(|e| Error::decode(what, e))
+    trireme_codecs::decode(deep::deserializer(body)).map_err(|e| Error::decode(what, e))
 }
