@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use opentelemetry::KeyValue;
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::WithExportConfig as _;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
-use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, SdkTracerProvider};
+use opentelemetry_sdk::resource::EnvResourceDetector;
+use opentelemetry_sdk::trace::SdkTracerProvider;
 use tracing_subscriber::filter::{FilterExt as _, LevelFilter, Targets, filter_fn};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -16,14 +16,8 @@ use tracing_subscriber::{EnvFilter, Layer as _};
 
 use crate::ids::Ids;
 use crate::spans::Recent;
-use crate::{logs, metrics_page, sampling};
+use crate::{environment, export, logs, metrics_page, sampling};
 
-/// How often finished spans are sent.
-const SEND_EVERY: Duration = Duration::from_millis(500);
-/// How long one sending may take.
-const SEND_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many finished spans wait to be sent; more are dropped.
-const QUEUE: usize = 8192;
 /// How long a shutdown waits for the last spans to be sent.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Overrides the log filter, in `tracing`'s directives; those about spans have no effect.
@@ -138,7 +132,8 @@ impl Drop for Guard {
 /// # Errors
 /// When the collector's address or the log level is malformed, or telemetry is already set up. A collector that does
 /// not answer is no error.
-pub fn init(settings: Settings) -> Result<Guard, Error> {
+pub fn init(mut settings: Settings) -> Result<Guard, Error> {
+    let warnings = environment::apply(&mut settings);
     metrics_page::install();
     let provider = provider(&settings)?;
     opentelemetry::global::set_text_map_propagator(TraceContextPropagator::new());
@@ -171,19 +166,23 @@ pub fn init(settings: Settings) -> Result<Guard, Error> {
         let _ = provider.shutdown();
         return Err(Error::AlreadySet);
     }
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     tokio::spawn(metrics_page::keep_small());
     Ok(Guard { provider: Some(provider) })
 }
 
 fn provider(settings: &Settings) -> Result<SdkTracerProvider, Error> {
     let resource = Resource::builder_empty()
-        .with_service_name(settings.service.clone())
         .with_attributes([
             KeyValue::new("service.namespace", "trireme"),
             KeyValue::new("service.instance.id", settings.instance.clone()),
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
             KeyValue::new("process.pid", i64::from(std::process::id())),
         ])
+        .with_detector(Box::new(EnvResourceDetector::new()))
+        .with_service_name(settings.service.clone())
         .build();
     let mut builder = SdkTracerProvider::builder()
         .with_id_generator(Ids)
@@ -191,24 +190,9 @@ fn provider(settings: &Settings) -> Result<SdkTracerProvider, Error> {
         .with_resource(resource)
         .with_span_processor(Recent::global().clone());
     if let Some(endpoint) = settings.otlp_endpoint.as_deref().filter(|endpoint| !endpoint.is_empty()) {
-        let exporter = opentelemetry_otlp::SpanExporter::builder()
-            .with_tonic()
-            .with_endpoint(with_scheme(endpoint))
-            .with_timeout(SEND_TIMEOUT)
-            .build()
-            .map_err(|error| Error::Endpoint { endpoint: endpoint.to_owned(), reason: error.to_string() })?;
-        let batches = BatchConfigBuilder::default()
-            .with_scheduled_delay(SEND_EVERY)
-            .with_max_queue_size(QUEUE)
-            .with_max_export_batch_size(512)
-            .build();
-        builder = builder.with_span_processor(BatchSpanProcessor::builder(exporter).with_batch_config(batches).build());
+        builder = builder.with_span_processor(export::processor(endpoint)?);
     }
     Ok(builder.build())
-}
-
-fn with_scheme(endpoint: &str) -> String {
-    if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") }
 }
 
 /// Our own lines at the asked level; those of libraries from `warn` on, and of the exporter none: it complains at every
@@ -235,7 +219,5 @@ mod tests {
         assert!(log_filter("info").is_ok());
         assert!(log_filter("warn,trireme_store=trace").is_ok());
         assert!(log_filter("=;=").is_err());
-        assert_eq!(with_scheme("127.0.0.1:4317"), "http://127.0.0.1:4317");
-        assert_eq!(with_scheme("http://c:4317"), "http://c:4317");
     }
 }

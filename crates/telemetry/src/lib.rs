@@ -20,6 +20,8 @@
 
 pub mod attributes;
 mod cause;
+mod environment;
+mod export;
 pub mod grpc;
 mod hop;
 pub mod http;
