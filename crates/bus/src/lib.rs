@@ -15,6 +15,7 @@
 //! - The bus is trusted as far as its transport is: who can publish on it can put events into API servers' caches, so a
 //!   NATS server that others can reach needs credentials.
 
+mod address;
 mod args;
 mod error;
 mod message;

@@ -1,6 +1,7 @@
 //! How messages travel: core NATS, or a channel inside the process.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_nats::connection::State;
@@ -9,7 +10,7 @@ use tokio::sync::broadcast;
 
 use crate::message::{Wire, subject};
 use crate::publisher::{HeadSource, Publisher};
-use crate::{Error, Subscriber};
+use crate::{Error, Subscriber, address};
 
 /// How many messages a slow reader inside the process may be behind.
 const LOCAL_CAPACITY: usize = 4096;
@@ -60,9 +61,10 @@ impl Bus {
     /// # Errors
     /// When the address or the credentials are malformed.
     pub async fn nats(options: &NatsOptions) -> Result<Self, Error> {
-        let bad = |reason: String| Error::Nats { address: options.address.clone(), reason };
+        let bad = |reason: String| Error::Nats { address: address::redacted(&options.address), reason };
         let (interruptions, _) = broadcast::channel(8);
         let events = interruptions.clone();
+        let warned = AtomicBool::new(false);
         let mut connect = async_nats::ConnectOptions::new()
             .name(&options.name)
             .retry_on_initial_connect()
@@ -75,8 +77,8 @@ impl Bus {
             .ping_interval(Duration::from_secs(5))
             .subscription_capacity(NATS_CAPACITY)
             .event_callback(move |event| {
-                let events = events.clone();
-                async move { note(&event, &events) }
+                note(&event, &events, &warned);
+                async {}
             });
         if let Some(ca) = &options.ca_file {
             connect = connect.add_root_certificates(ca.clone()).require_tls(true);
@@ -88,12 +90,8 @@ impl Bus {
             connect =
                 connect.credentials_file(file).await.map_err(|error| bad(format!("{}: {error}", file.display())))?;
         }
-        let addresses: Vec<&str> = options.address.split(',').map(str::trim).collect();
-        let addresses = addresses
-            .iter()
-            .map(|address| address.parse::<async_nats::ServerAddr>())
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| bad(error.to_string()))?;
+        let addresses = address::parse(&options.address).map_err(|error| bad(error.to_string()))?;
+        let connect = address::authenticate(connect, &addresses);
         let client = connect.connect(addresses).await.map_err(|error| bad(error.to_string()))?;
         Ok(Self { transport: Transport::Nats { client, interruptions } })
     }
@@ -171,9 +169,17 @@ async fn round_trip(client: &async_nats::Client) -> Option<()> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dropped;
 
-fn note(event: &async_nats::Event, interruptions: &broadcast::Sender<()>) {
+fn note(event: &async_nats::Event, interruptions: &broadcast::Sender<()>, warned: &AtomicBool) {
     match event {
-        async_nats::Event::Connected => tracing::info!("connected to the bus"),
+        async_nats::Event::Connected => {
+            warned.store(false, Ordering::Relaxed);
+            tracing::info!("connected to the bus");
+        }
+        async_nats::Event::ClientError(_) | async_nats::Event::ServerError(_)
+            if !warned.swap(true, Ordering::Relaxed) =>
+        {
+            tracing::warn!(error = %event, "bus connection failed; retrying");
+        }
         async_nats::Event::Disconnected => {
             tracing::warn!("disconnected from the bus");
             let _ = interruptions.send(());

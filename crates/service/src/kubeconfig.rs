@@ -125,9 +125,16 @@ impl File {
     /// It is none.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         let text = std::str::from_utf8(text).map_err(|error| error.to_string())?;
-        let mut document: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+        // The parsers' own messages quote the input, which holds credentials.
+        let mut document: Value = serde_saphyr::from_str(text).map_err(|error| match error.location() {
+            Some(at) => format!("invalid YAML at line {}, column {}", at.line(), at.column()),
+            None => "invalid YAML".to_owned(),
+        })?;
         drop_nulls(&mut document);
-        serde_json::from_value(document).map_err(|error| error.to_string())
+        serde_json::from_value(document).map_err(|error| match error.to_string().rsplit_once(", expected ") {
+            Some((_, expected)) => format!("a field has the wrong type: expected {expected}"),
+            None => error.to_string(),
+        })
     }
 }
 
@@ -161,6 +168,14 @@ pub fn either(data: &str, file: &str, base: &Path) -> Result<Option<Vec<u8>>, St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn errors_do_not_quote_credentials() {
+        for text in ["users:\n- user:\n    token: s3cret\n   name: [", "users: [{name: a, user: s3cret}]", "s3cret"] {
+            let error = File::parse(text.as_bytes()).unwrap_err();
+            assert!(!error.contains("s3cret"), "{error}");
+        }
+    }
 
     #[test]
     fn null_is_nothing() {

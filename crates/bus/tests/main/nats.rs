@@ -208,3 +208,14 @@ async fn follow(sequence: &mut Sequence, subscriber: &mut Subscriber, delivered:
         }
     }
 }
+
+#[tokio::test]
+async fn credentials_in_the_url_are_used_and_never_printed() {
+    for (flags, credentials) in [(&["--user=store", "--pass=p@ss"][..], "store:p%40ss"), (&["--auth=token"], "token")] {
+        let server = Server::with_flags(flags);
+        let url = server.url().replace("://", &format!("://{credentials}@"));
+        connected(&Bus::nats(&NatsOptions::new(url, "test")).await.unwrap()).await;
+    }
+    let error = Bus::nats(&NatsOptions::new("nats://store:secret@127.0.0.1:port", "test")).await.unwrap_err();
+    assert!(!error.to_string().contains("secret"), "{error}");
+}

@@ -9,11 +9,16 @@ use trireme_testkit::{poll, ports};
 pub(crate) struct Server {
     process: Option<Child>,
     port: u16,
+    flags: &'static [&'static str],
 }
 
 impl Server {
     pub(crate) fn start() -> Self {
-        let mut server = Self { process: None, port: ports::reserve().unwrap() };
+        Self::with_flags(&[])
+    }
+
+    pub(crate) fn with_flags(flags: &'static [&'static str]) -> Self {
+        let mut server = Self { process: None, port: ports::reserve().unwrap(), flags };
         server.restart();
         poll::until("nats-server", poll::PATIENCE, || Ok(TcpStream::connect((Ipv4Addr::LOCALHOST, server.port))?))
             .unwrap();
@@ -35,6 +40,7 @@ impl Server {
         self.kill();
         let process = Command::new("nats-server")
             .args(["-a", "127.0.0.1", "-p", &self.port.to_string()])
+            .args(self.flags)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
