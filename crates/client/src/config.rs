@@ -106,7 +106,8 @@ impl Config {
         if let Some(master) = &args.master {
             config.server = parse_url(master)?;
         }
-        config.user_agent = format!("{component}/v{} (linux/amd64) trireme", env!("CARGO_PKG_VERSION"));
+        let architecture = trireme_machinery::go::architecture();
+        config.user_agent = format!("{component}/v{} (linux/{architecture}) trireme", env!("CARGO_PKG_VERSION"));
         config.qps = args.kube_api_qps.filter(|q| *q > 0.0);
         config.burst = args.kube_api_burst.unwrap_or(30);
         config.event_trace_ids = args.event_trace_ids;

@@ -3,6 +3,15 @@
 use serde::Serialize;
 use serde_json::Value;
 
+/// This build's CPU architecture, as Go's `GOARCH` names it.
+pub fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
 /// A string as Go's `%q` prints it.
 pub fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);

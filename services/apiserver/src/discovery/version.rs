@@ -18,6 +18,6 @@ pub(crate) fn version() -> Value {
         "buildDate": "1970-01-01T00:00:00Z",
         "goVersion": "go1.26.8",
         "compiler": "gc",
-        "platform": "linux/amd64",
+        "platform": format!("linux/{}", trireme_machinery::go::architecture()),
     })
 }

@@ -13,11 +13,7 @@ pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
     let machine_id = first(&["/etc/machine-id", "/var/lib/dbus/machine-id"]);
     let swap = super::machine::meminfo("SwapTotal").ok();
     NodeSystemInfo {
-        architecture: match std::env::consts::ARCH {
-            "x86_64" => "amd64".into(),
-            "aarch64" => "arm64".into(),
-            other => other.into(),
-        },
+        architecture: trireme_machinery::go::architecture().into(),
         boot_id: line("/proc/sys/kernel/random/boot_id"),
         container_runtime_version: format!("{}://{}", runtime.name, runtime.version),
         kernel_version: line("/proc/sys/kernel/osrelease"),
