@@ -42,9 +42,11 @@ pub(super) fn key(object: &ObjectReference, kind: &str, reason: &str) -> Key {
             field(&object.uid),
             field(&object.api_version),
             field(&object.field_path),
+            // The rate limit is per type, so that Normal events and Warnings do not crowd each other out.
+            kind.to_owned(),
         ]
         .join("\n"),
-        what: format!("{kind}\n{reason}"),
+        what: reason.to_owned(),
     }
 }
 
