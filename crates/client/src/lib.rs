@@ -4,7 +4,7 @@
 //! progress travel with requests and events) and Kubernetes' REST API of any.
 //!
 //! Actors: an [`Informer`] is a task that alone writes its store; readers get immutable snapshots, subscribers get
-//! messages. All watches of a client over gRPC share one stream, owned by one task. A [`claims::Claim`] is a task that
+//! messages. All watches of a client over gRPC share one stream, owned by one task. A [`claims::ShardLease`] is a task that
 //! renews, takes over and gives back. An [`EventRecorder`] is a task that writes events behind a bounded mailbox. A
 //! [`Synced`] is a task that says how far a component is. A [`Controller`] takes keys out of its [`WorkQueue`] and runs a
 //! [`Reconciler`] on them.
@@ -45,7 +45,9 @@ pub mod transport;
 pub mod wake;
 
 pub use api::{Api, DynApi, List};
+#[allow(deprecated, reason = "a released name")]
 pub use claims::Claim;
+pub use claims::ShardLease;
 pub use client::{Client, ServiceAccounts};
 pub use clock::Clock;
 pub use config::{ClientArgs, Config, Token};

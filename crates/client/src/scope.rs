@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::claims::{Claim, Holdings};
+use crate::claims::{Holdings, ShardLease};
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -14,9 +14,9 @@ pub(crate) struct Scope {
 
 impl Scope {
     /// What the claim holds; without one everything, since ever.
-    pub(crate) fn of(claim: Option<&Claim>) -> Self {
+    pub(crate) fn of(claim: Option<&ShardLease>) -> Self {
         let everything = || watch::channel(Arc::new(Holdings::new(1, [(0, 0)]))).1;
-        Self { state: claim.map_or_else(everything, Claim::watch) }
+        Self { state: claim.map_or_else(everything, ShardLease::watch) }
     }
 
     /// What belongs to it now.

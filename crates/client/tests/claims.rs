@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use trireme_client::claims::Settings;
-use trireme_client::{Claim, PostParams, Tasks, context};
+use trireme_client::{PostParams, ShardLease, Tasks, context};
 use trireme_machinery::shard::{Range, SELECTOR};
 use trireme_testkit::poll::{self, PATIENCE};
 
@@ -49,9 +49,9 @@ fn history(stage: &Stage, name: &str) -> Vec<(String, jiff::Timestamp)> {
 
 async fn one_of_two_holds_and_gives_back(stage: Stage) {
     let (first_tasks, second_tasks) = (Tasks::new(CancellationToken::new()), Tasks::new(CancellationToken::new()));
-    let first = Claim::start(&stage.client, settings(), &first_tasks);
+    let first = ShardLease::start(&stage.client, settings(), &first_tasks);
     let epoch = first.entered("").await.epoch();
-    let second = Claim::start(&stage.client, settings(), &second_tasks);
+    let second = ShardLease::start(&stage.client, settings(), &second_tasks);
     // Where there are fences the holder gives its signs of life in a Lease of its own.
     let id = first.identity().rsplit_once('_').unwrap().1;
     let alive = if stage.door == Door::Grpc { format!("trireme-worker-{id}") } else { CLAIM.to_owned() };
@@ -92,19 +92,19 @@ async fn replaced_after(stage: Stage, duration: Duration) {
     let first = {
         let client = first_client.clone();
         let _inside = dead.enter();
-        Claim::start(&client, settings().duration(duration), &stage.tasks)
+        ShardLease::start(&client, settings().duration(duration), &stage.tasks)
     };
     let old = first.entered("").await.epoch();
     dead.shutdown_background();
     let started = Instant::now();
-    let second = Claim::start(&stage.client, settings(), &stage.tasks);
+    let second = ShardLease::start(&stage.client, settings(), &stage.tasks);
     let new = timeout(PATIENCE, second.entered("")).await.unwrap().epoch();
     assert!(new > old);
     assert!(started.elapsed() >= duration, "taken over too early: {:?}", started.elapsed());
 }
 
 async fn a_lost_holder_cannot_write(stage: Stage) {
-    let claim = Claim::start(&stage.client, settings(), &stage.tasks);
+    let claim = ShardLease::start(&stage.client, settings(), &stage.tasks);
     let hold = claim.entered("").await;
     let fence = hold.fence("test", "default/a");
     let maps = stage.client.namespaced::<ConfigMap>("default");
@@ -145,12 +145,12 @@ fn sharded() -> Settings {
     Settings::sharded("trireme-test", SHARDS, "host").duration(DURATION)
 }
 
-fn held(claim: &Claim) -> Vec<u32> {
+fn held(claim: &ShardLease) -> Vec<u32> {
     claim.holdings().iter().map(|(shard, _)| shard).collect()
 }
 
 async fn shards_are_shared(stage: Stage) {
-    let first = Claim::start(&stage.client, sharded(), &stage.tasks);
+    let first = ShardLease::start(&stage.client, sharded(), &stage.tasks);
     if stage.door == Door::Rest {
         // A foreign server knows no fences: one leads, over everything.
         timeout(PATIENCE, first.entered("")).await.unwrap();
@@ -164,7 +164,8 @@ async fn shards_are_shared(stage: Stage) {
     let busy = first.entered("team-a").await;
     let tasks = Tasks::new(CancellationToken::new());
     // The number of shards was decided by the first.
-    let second = Claim::start(&stage.client, Settings::sharded("trireme-test", 99, "host").duration(DURATION), &tasks);
+    let second =
+        ShardLease::start(&stage.client, Settings::sharded("trireme-test", 99, "host").duration(DURATION), &tasks);
     poll::holds("they share", || held(&second) == [2]).await.unwrap();
     assert_eq!(second.holdings().shards(), SHARDS);
     drop(busy);
@@ -175,7 +176,7 @@ async fn shards_are_shared(stage: Stage) {
 }
 
 async fn who_has_what_is_told(stage: Stage) {
-    let claim = Claim::start(&stage.client, sharded(), &stage.tasks);
+    let claim = ShardLease::start(&stage.client, sharded(), &stage.tasks);
     timeout(PATIENCE, claim.entered("team-a")).await.unwrap();
     let shown = || {
         let overview = serde_json::to_value(claim.overview()).unwrap();
@@ -189,11 +190,11 @@ async fn who_has_what_is_told(stage: Stage) {
 
 async fn an_election_before_leaves_the_shards_free(stage: Stage) {
     let (tasks, foreign) = (Tasks::new(CancellationToken::new()), connect(Door::Rest, &stage.fake).await);
-    let before = Claim::start(&foreign, sharded(), &tasks);
+    let before = ShardLease::start(&foreign, sharded(), &tasks);
     timeout(PATIENCE, before.entered("")).await.unwrap();
     tasks.shutdown().await;
     // Its Lease has the name of the group's, and stays.
-    let after = Claim::start(&stage.client, sharded(), &stage.tasks);
+    let after = ShardLease::start(&stage.client, sharded(), &stage.tasks);
     let all = if stage.door == Door::Rest { 1 } else { SHARDS };
     poll::holds("all of it is held", || held(&after).len() == all as usize).await.unwrap();
 }
@@ -203,7 +204,7 @@ async fn a_shard_that_stays_after_all_begins_anew(stage: Stage) {
         // Nothing is cut there, so nothing moves.
         return;
     }
-    let first = Claim::start(&stage.client, sharded(), &stage.tasks);
+    let first = ShardLease::start(&stage.client, sharded(), &stage.tasks);
     poll::holds("the first has all", || held(&first).len() == SHARDS as usize).await.unwrap();
     let before = first.holdings();
     // In every shard something goes on.
@@ -213,7 +214,7 @@ async fn a_shard_that_stays_after_all_begins_anew(stage: Stage) {
         busy.push(first.entered(&place).await);
     }
     let tasks = Tasks::new(CancellationToken::new());
-    let second = Claim::start(&stage.client, sharded(), &tasks);
+    let second = ShardLease::start(&stage.client, sharded(), &tasks);
     poll::holds("one is on its way", || held(&first).len() < SHARDS as usize).await.unwrap();
     let leaving = (0..SHARDS).find(|shard| first.holdings().epoch(*shard).is_none()).unwrap();
     tasks.shutdown().await;
@@ -253,12 +254,12 @@ fn shards(value: &str) -> Value {
 }
 
 /// The Lease of a worker that claims with fences.
-fn worker_lease(claim: &Claim) -> String {
+fn worker_lease(claim: &ShardLease) -> String {
     format!("trireme-worker-{}", claim.identity().rsplit_once('_').unwrap().1)
 }
 
 /// The worker has so many shards, which are all, and each Lease says so.
-fn in_order(stage: &Stage, claim: &Claim, shards: u32) -> bool {
+fn in_order(stage: &Stage, claim: &ShardLease, shards: u32) -> bool {
     let (leases, _) = stage.fake.list("leases", "kube-system");
     let find = |name: &str, role: &str| {
         let labels = json!({"trireme.dev/claims": "trireme-test", "trireme.dev/lease": role});
@@ -286,7 +287,7 @@ async fn what_was_changed_by_hand_is_written_anew(stage: Stage) {
         // There is one Lease, and its holder writes it all the time.
         return;
     }
-    let claim = Claim::start(&stage.client, sharded(), &stage.tasks);
+    let claim = ShardLease::start(&stage.client, sharded(), &stage.tasks);
     poll::holds("all is held", || in_order(&stage, &claim, SHARDS)).await.unwrap();
     let worker = worker_lease(&claim);
     let same_id = format!("x_{}", claim.identity().rsplit_once('_').unwrap().1);
@@ -317,7 +318,7 @@ async fn what_was_changed_by_hand_is_written_anew(stage: Stage) {
 }
 
 async fn a_single_claim_that_was_changed_by_hand_is_taken_again(stage: Stage) {
-    let claim = Claim::start(&stage.client, settings(), &stage.tasks);
+    let claim = ShardLease::start(&stage.client, settings(), &stage.tasks);
     for changed in [role("x"), group("x")] {
         let before = timeout(PATIENCE, claim.entered("")).await.unwrap();
         change(&stage, CLAIM, &changed);
@@ -337,22 +338,22 @@ async fn a_dead_worker_is_found_out_whoever_its_lease_names(stage: Stage) {
     let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let dead = {
         let _inside = process.enter();
-        Claim::start(&client, sharded(), &stage.tasks)
+        ShardLease::start(&client, sharded(), &stage.tasks)
     };
     poll::holds("the first has all", || held(&dead).len() == SHARDS as usize).await.unwrap();
     process.shutdown_background();
     change(&stage, &worker_lease(&dead), &holder("x"));
-    let next = Claim::start(&stage.client, sharded(), &stage.tasks);
+    let next = ShardLease::start(&stage.client, sharded(), &stage.tasks);
     poll::holds("the next has all", || in_order(&stage, &next, SHARDS)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_waits_for_those_that_claim_with_fences() {
     let stage = Stage::new(Door::Rest).await;
-    let elected = Claim::start(&stage.client, sharded(), &stage.tasks);
+    let elected = ShardLease::start(&stage.client, sharded(), &stage.tasks);
     let hold = timeout(PATIENCE, elected.entered("")).await.unwrap();
     let tasks = Tasks::new(CancellationToken::new());
-    let fenced = Claim::start(&connect(Door::Grpc, &stage.fake).await, sharded(), &tasks);
+    let fenced = ShardLease::start(&connect(Door::Grpc, &stage.fake).await, sharded(), &tasks);
     timeout(PATIENCE, hold.lost()).await.unwrap();
     poll::holds("the other has all shards", || held(&fenced).len() == SHARDS as usize).await.unwrap();
     assert!(held(&elected).is_empty());

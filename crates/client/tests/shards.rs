@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use trireme_client::claims::{Holdings, Settings};
 use trireme_client::{
-    Action, Change, Claim, Controller, Error, Informer, Object, ObjectKey, PostParams, ReconcileError, Reconciler,
+    Action, Change, Controller, Error, Informer, Object, ObjectKey, PostParams, ReconcileError, Reconciler, ShardLease,
     Store,
 };
 use trireme_testkit::poll::{self, PATIENCE};
@@ -35,7 +35,7 @@ const SHARDS: u32 = 4;
 /// The claim of a test: it holds what it is told.
 struct Held {
     state: watch::Sender<Arc<Holdings>>,
-    claim: Claim,
+    claim: ShardLease,
     now: BTreeMap<u32, i64>,
 }
 
@@ -43,7 +43,7 @@ impl Held {
     fn new(shards: &[(u32, i64)]) -> Self {
         let now: BTreeMap<u32, i64> = shards.iter().copied().collect();
         let (state, receiver) = watch::channel(Arc::new(Holdings::new(SHARDS, now.clone())));
-        Self { state, claim: Claim::holding(receiver), now }
+        Self { state, claim: ShardLease::holding(receiver), now }
     }
 
     fn set(&mut self, shard: u32, epoch: Option<i64>) {
@@ -282,7 +282,7 @@ impl Reconciler for Copies {
     }
 }
 
-fn start(stage: &Stage, claim: &Claim, workers: usize) -> Arc<Copies> {
+fn start(stage: &Stage, claim: &ShardLease, workers: usize) -> Arc<Copies> {
     let maps = Informer::<ConfigMap>::builder(&stage.client).within(claim).start(&stage.tasks);
     let copies = Copies::new(stage, &maps);
     let controller = Controller::new("copies").watch(&maps, |map| vec![map.key()]).claim(claim);
@@ -346,10 +346,10 @@ async fn work_that_is_given_away_still_sees_its_objects(stage: Stage) {
     }
     // Long enough for what is left to end before it is cut off, on a busy machine too.
     let settings = || Settings::sharded("trireme-test", SHARDS, "host").duration(Duration::from_secs(30));
-    let claim = Claim::start(&stage.client, settings(), &stage.tasks);
+    let claim = ShardLease::start(&stage.client, settings(), &stage.tasks);
     let copies = start(&stage, &claim, SHARDS as usize);
     poll::holds("all shards are worked in", || copies.rounds.lock().len() == SHARDS as usize).await.unwrap();
-    let _other = Claim::start(&stage.client, settings(), &stage.tasks);
+    let _other = ShardLease::start(&stage.client, settings(), &stage.tasks);
     let left = || claim.holdings().iter().count() < SHARDS as usize;
     poll::holds("one is given away", left).await.unwrap();
     copies.gate.send_replace("wait".to_owned());

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use trireme_client::claims::Settings;
-use trireme_client::{Action, Claim, Controller, Informer, Object, ObjectKey, ReconcileError, Reconciler, Tasks};
+use trireme_client::{Action, Controller, Informer, Object, ObjectKey, ReconcileError, Reconciler, ShardLease, Tasks};
 use trireme_testkit::poll::{self, PATIENCE};
 
 use crate::{Stage, over_both_doors};
@@ -37,7 +37,7 @@ async fn what_was_being_worked_on_is_worked_on_in_the_next_term(stage: Stage) {
     stage.fake.put("configmaps", "default", "a", "1");
     let maps = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
     let settings = Settings::single(CLAIM, "host").duration(std::time::Duration::from_secs(1));
-    let claim = Claim::start(&stage.client, settings, &stage.tasks);
+    let claim = ShardLease::start(&stage.client, settings, &stage.tasks);
     let stuck = Arc::new(Stuck::default());
     let controller = Controller::new("stuck").watch(&maps, |m| vec![m.key()]).claim(&claim);
     stage.tasks.spawn("controller", controller.run(1, stuck.clone()));

@@ -514,7 +514,7 @@ async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>
 mod tests {
     use tokio_util::sync::CancellationToken;
 
-    use super::super::Claim;
+    use super::super::ShardLease;
     use super::super::record::Keys;
     use super::*;
 
@@ -549,7 +549,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_shard_that_nobody_can_take_is_told_of() {
         let (settings, identity) = (Settings::sharded("test", 2, "").duration(DURATION), Arc::<str>::from("w_1"));
-        let (_claim, shared) = Claim::new(&settings.names, identity.clone(), 2, &CancellationToken::new());
+        let (_claim, shared) = ShardLease::new(&settings.names, identity.clone(), 2, &CancellationToken::new());
         let mut actor = Actor::new(Stuck, &settings, identity, shared);
         let started = Instant::now();
         while started.elapsed() < DURATION * 2 {
@@ -563,7 +563,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_shard_goes_only_when_the_imbalance_lasts() {
         let (settings, identity) = (Settings::sharded("test", 8, "").duration(DURATION), Arc::<str>::from("w_1"));
-        let (_claim, shared) = Claim::new(&settings.names, identity.clone(), 8, &CancellationToken::new());
+        let (_claim, shared) = ShardLease::new(&settings.names, identity.clone(), 8, &CancellationToken::new());
         let mut actor = Actor::new(Stuck, &settings, identity.clone(), shared);
         (0..4).for_each(|shard| actor.gained(shard, 1));
         let workers = [identity, "w_2".into()];

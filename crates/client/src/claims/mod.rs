@@ -155,7 +155,7 @@ struct Shared {
 
 /// Handle of a claim's actor.
 #[derive(Debug, Clone)]
-pub struct Claim {
+pub struct ShardLease {
     names: Arc<Names>,
     identity: Arc<str>,
     state: watch::Receiver<Arc<Holdings>>,
@@ -164,7 +164,11 @@ pub struct Claim {
     doubts: mpsc::Sender<()>,
 }
 
-impl Claim {
+/// The former name of [`ShardLease`].
+#[deprecated(note = "renamed to `ShardLease`")]
+pub type Claim = ShardLease;
+
+impl ShardLease {
     /// Starts to want what the settings name. What is held is given back when the tasks shut down.
     #[must_use]
     pub fn start(client: &Client, settings: Settings, tasks: &Tasks) -> Self {

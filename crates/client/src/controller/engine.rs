@@ -21,7 +21,7 @@ use super::reactions::Reactions;
 use super::source::Source;
 use super::terms::{Term, Terms};
 use super::{Action, Controller, ReconcileError, Reconciler};
-use crate::claims::{Claim, Hold};
+use crate::claims::{Hold, ShardLease};
 use crate::clock::Clock;
 use crate::context::{self, Write};
 use crate::key::ObjectKey;
@@ -38,7 +38,7 @@ pub(super) struct Engine {
 /// What the tasks of a controller share.
 struct Shared {
     name: &'static str,
-    claim: Option<Claim>,
+    claim: Option<ShardLease>,
     scope: Scope,
     terms: Arc<Terms>,
     sources: Vec<Box<dyn Source>>,

@@ -14,7 +14,7 @@ mod terms;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::claims::Claim;
+use crate::claims::ShardLease;
 use crate::clock::Clock;
 use crate::error::Error;
 use crate::informer::{Change, Informer};
@@ -62,7 +62,7 @@ pub struct Controller {
     name: &'static str,
     sources: Vec<Box<dyn Source>>,
     queue: WorkQueue<ObjectKey>,
-    claim: Option<Claim>,
+    claim: Option<ShardLease>,
     clock: Clock,
     trace_window: Duration,
     resync: Option<Duration>,
@@ -143,7 +143,7 @@ impl Controller {
     /// Works only in the shards that the claim holds, and its writes carry it. Of several shards, a key lies in that of its
     /// namespace; a key without one is a Namespace's name.
     #[must_use]
-    pub fn claim(mut self, claim: &Claim) -> Self {
+    pub fn claim(mut self, claim: &ShardLease) -> Self {
         self.claim = Some(claim.clone());
         self
     }

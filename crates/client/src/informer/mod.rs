@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use trireme_telemetry::Cause;
 
-use crate::claims::{Claim, Holdings};
+use crate::claims::{Holdings, ShardLease};
 use crate::client::Client;
 use crate::key::ObjectKey;
 use crate::object::{ApiResource, Kept, Known};
@@ -204,7 +204,7 @@ impl<K: Kept> Builder<K> {
 
     /// Only what is in the shards that this claim holds, as they come and go.
     #[must_use]
-    pub fn within(mut self, claim: &Claim) -> Self {
+    pub fn within(mut self, claim: &ShardLease) -> Self {
         self.scope = Scope::of(Some(claim));
         self
     }

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use tracing::Instrument as _;
 use trireme_client::backoff::Backoff;
-use trireme_client::{Claim, Client, Error, EventType, Fence, SeriesRecorder, context};
+use trireme_client::{Client, Error, EventType, Fence, SeriesRecorder, ShardLease, context};
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::NODE;
 
@@ -14,7 +14,7 @@ use super::SharedPod;
 
 pub(super) struct Binder {
     pub(super) client: Client,
-    pub(super) claim: Claim,
+    pub(super) claim: ShardLease,
     /// The claim under which the pod was given its room. It is never taken anew: once it is lost the room may be another's.
     pub(super) fence: Fence,
     pub(super) recorder: SeriesRecorder,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use trireme_client::{Claim, Client, Clock, Fence, SeriesRecorder, Subscription, Tasks};
+use trireme_client::{Client, Clock, Fence, SeriesRecorder, ShardLease, Subscription, Tasks};
 
 use crate::algorithm::{AtRandom, TieBreak};
 use crate::cache::Cache;
@@ -32,7 +32,7 @@ const IDLE: Duration = Duration::from_secs(30);
 /// What the actor needs of its service.
 pub(crate) struct Parts {
     pub(crate) client: Client,
-    pub(crate) claim: Claim,
+    pub(crate) claim: ShardLease,
     pub(crate) clock: Clock,
     pub(crate) tasks: Tasks,
     pub(crate) scheduler_name: String,

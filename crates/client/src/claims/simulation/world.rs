@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::store::{Line, Store};
 use crate::claims::actor::Actor;
-use crate::claims::{Claim, Settings};
+use crate::claims::{Settings, ShardLease};
 
 /// As long as by default.
 const DURATION: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ impl<F: Future> Future for Freezable<F> {
 
 /// A worker's process.
 struct Worker {
-    claim: Claim,
+    claim: ShardLease,
     line: Line,
     frost: Frost,
     shutdown: CancellationToken,
@@ -82,7 +82,7 @@ impl Worker {
         let settings = Settings::sharded("test", shards, "").duration(DURATION);
         let identity: Arc<str> = format!("w_{identity}").into();
         let shutdown = CancellationToken::new();
-        let (claim, shared) = Claim::new(&settings.names, identity.clone(), shards, &shutdown);
+        let (claim, shared) = ShardLease::new(&settings.names, identity.clone(), shards, &shutdown);
         let actor = Actor::new(line.clone(), &settings, identity, shared);
         let work = shutdown.clone().run_until_cancelled_owned(work(claim.clone(), line.clone()));
         let frost = Frost::default();
@@ -99,7 +99,7 @@ impl Worker {
 }
 
 /// What controllers do: they write keys where they may.
-async fn work(claim: Claim, line: Line) {
+async fn work(claim: ShardLease, line: Line) {
     for work in 1.. {
         let (pause, key, effort) = {
             let mut random = line.random.lock();
