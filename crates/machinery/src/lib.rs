@@ -4,7 +4,7 @@
 //! true of every object is here; what is true of one kind is in `trireme-kinds`.
 //!
 //! - [`gvk`], [`meta`], [`conditions`], [`tree`]: what an object is, its metadata, and what is true of it.
-//! - [`names`], [`labels`], [`fields`], [`quantity`], [`int_or_string`], [`time`], [`duration`], [`cidr`]: small
+//! - [`names`], [`labels`], [`fields`], [`quantity`], [`int_or_string`], [`time`], [`duration`], [`cidr`], [`cron`]: small
 //!   languages inside objects.
 //! - [`schema`]: what the fields of a kind are, and what follows from that alone.
 //! - [`codec`], [`patch`]: bodies that come in, whole or as a change; [`ownership`]: who owns which field (server-side apply).
@@ -19,6 +19,7 @@
 pub mod cidr;
 pub mod codec;
 pub mod conditions;
+pub mod cron;
 pub mod diff;
 pub mod duration;
 pub mod error;
