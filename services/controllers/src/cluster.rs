@@ -1,4 +1,4 @@
-//! What the controllers of one worker share: the client, the claims, the clock, and the informers.
+//! What the controllers of one worker share: the client, the shard leases, the clock, and the informers.
 //!
 //! There are two kinds of controllers. Those whose keys and writes lie in one namespace work in the worker's *shards*
 //! ([`Cluster::controller`]), and the informers they share have the objects of these shards alone. The others
@@ -6,28 +6,33 @@
 //! everywhere else. Those that look at what is many keep little of it. Nodes every worker has.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicy;
-use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet};
+use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicationController, Secret,
+    ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, ReplicationController, Secret,
     Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::rbac::v1::ClusterRole;
 use k8s_openapi::api::resource::v1::DeviceClass;
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use trireme_client::informer::Builder;
 use trireme_client::{
-    Api, ApiResource, Claim, Client, Clock, Controller, DynObject, EventRecorder, Informer, Kept, Known,
-    ServiceAccounts, Tasks,
+    Api, ApiResource, Client, Clock, Controller, DynObject, EventRecorder, Informer, Kept, Known, ServiceAccounts,
+    ShardLease, Store, Tasks,
 };
 
-use crate::claims::Claims;
 use crate::common::{owner, pods};
+use crate::informers::Informers;
+use crate::leases::Leases;
+use crate::slim::Pod;
 use crate::{Config, bootstrap};
 
 /// Index of pods by the uid of their controller; pods without one are at [`orphans_of`] their namespace.
@@ -36,14 +41,21 @@ pub(crate) const POD_CONTROLLER: &str = "controller";
 pub(crate) const POD_NODE: &str = "node";
 /// Index of pods by `namespace/claim` of each claim that their volumes name.
 pub(crate) const POD_CLAIM: &str = "claim";
-/// Index of ReplicaSets and ReplicationControllers by the uid of their controller.
-pub(crate) const REPLICA_SET_OWNER: &str = "owner";
+/// Index of ReplicaSets, ReplicationControllers and Jobs by the uid of their controller.
+pub(crate) const OWNER: &str = "owner";
 /// Index of EndpointSlices by `namespace/service`.
 pub(crate) const SLICE_SERVICE: &str = "service";
 
 /// Where the pods without a controller of a namespace are in [`POD_CONTROLLER`].
 pub(crate) fn orphans_of(namespace: &str) -> String {
     format!("orphans/{namespace}")
+}
+
+/// The Pods that an owner controls, and the orphans that it might adopt.
+pub(crate) fn candidate_pods(pods: &Store<Pod>, owner: &impl Kept) -> Vec<Arc<Pod>> {
+    let mut candidates = pods.by_index(POD_CONTROLLER, owner.uid());
+    candidates.extend(pods.by_index(POD_CONTROLLER, &orphans_of(&owner.key().namespace)));
+    candidates
 }
 
 /// See the module. Clones are the same.
@@ -58,33 +70,8 @@ pub(crate) struct Cluster {
     pub(crate) tasks: Tasks,
     pub(crate) config: Arc<Config>,
     /// None: this is the only worker.
-    claims: Option<Claims>,
+    leases: Option<Leases>,
     informers: Arc<Informers>,
-}
-
-/// Informers start when the first controller asks for them.
-#[derive(Default)]
-struct Informers {
-    deployments: OnceLock<Informer<Deployment>>,
-    replica_sets: OnceLock<Informer<ReplicaSet>>,
-    replication_controllers: OnceLock<Informer<ReplicationController>>,
-    daemon_sets: OnceLock<Informer<DaemonSet>>,
-    revisions: OnceLock<Informer<ControllerRevision>>,
-    pods: OnceLock<Informer<Pod>>,
-    services: OnceLock<Informer<Service>>,
-    slices: OnceLock<Informer<EndpointSlice>>,
-    endpoints: OnceLock<Informer<Endpoints>>,
-    namespaces: OnceLock<Informer<Namespace>>,
-    accounts: OnceLock<Informer<ServiceAccount>>,
-    root_cas: OnceLock<Informer<ConfigMap>>,
-    claims: OnceLock<Informer<PersistentVolumeClaim>>,
-    nodes: OnceLock<Informer<Node>>,
-    device_classes: OnceLock<Informer<DeviceClass>>,
-    node_leases: OnceLock<Informer<Lease>>,
-    volumes: OnceLock<Informer<PersistentVolume>>,
-    volume_classes: OnceLock<Informer<VolumeAttributesClass>>,
-    signing_requests: OnceLock<Informer<CertificateSigningRequest>>,
-    bootstrap_tokens: OnceLock<Informer<Secret>>,
 }
 
 impl Cluster {
@@ -93,10 +80,10 @@ impl Cluster {
         accounts: Option<ServiceAccounts>,
         tasks: Tasks,
         config: Arc<Config>,
-        claims: Option<Claims>,
+        leases: Option<Leases>,
     ) -> Self {
         let reader = client.clone();
-        Self { client, reader, accounts, clock: Clock::system(), tasks, config, claims, informers: Arc::default() }
+        Self { client, reader, accounts, clock: Clock::system(), tasks, config, leases, informers: Arc::default() }
     }
 
     /// The same for a controller that writes as this service account of kube-system.
@@ -110,15 +97,15 @@ impl Cluster {
 
     /// A controller in the worker's shards: its keys are in namespaces, or are their names, and so is what it writes.
     pub(crate) fn controller(&self, name: &'static str) -> Controller {
-        self.under(name, self.claims.as_ref().map(|claims| &claims.shards))
+        self.under(name, self.leases.as_ref().map(|leases| &leases.shards))
     }
 
     /// A controller that one worker runs for the whole cluster.
     pub(crate) fn leading(&self, name: &'static str) -> Controller {
-        self.under(name, self.claims.as_ref().map(|claims| &claims.leader))
+        self.under(name, self.leases.as_ref().map(|leases| &leases.leader))
     }
 
-    fn under(&self, name: &'static str, claim: Option<&Claim>) -> Controller {
+    fn under(&self, name: &'static str, claim: Option<&ShardLease>) -> Controller {
         let mut controller = Controller::new(name).clock(&self.clock).trace_window(self.config.trace_window);
         if let Some(period) = self.config.resync_period() {
             controller = controller.resync(period);
@@ -136,13 +123,12 @@ impl Cluster {
 
     /// How many objects there are in each of the worker's shards, of the kinds that most work is about.
     pub(crate) fn weights(&self) -> BTreeMap<u32, u64> {
-        let Informers { namespaces, pods, deployments, services, .. } = &*self.informers;
         let counts = [
             // Where something can be made something will be: shared before there is work, it need not move during it.
-            namespaces.get().map(Informer::counts),
-            pods.get().map(Informer::counts),
-            deployments.get().map(Informer::counts),
-            services.get().map(Informer::counts),
+            self.informers.started::<Namespace>().as_ref().map(Informer::counts),
+            self.informers.started::<Pod>().as_ref().map(Informer::counts),
+            self.informers.started::<Deployment>().as_ref().map(Informer::counts),
+            self.informers.started::<Service>().as_ref().map(Informer::counts),
         ];
         let counts: Vec<_> = counts.into_iter().flatten().collect();
         // Only of shards in which all were counted.
@@ -158,8 +144,8 @@ impl Cluster {
     }
 
     fn within_shards<K: Kept>(&self, informer: Builder<K>) -> Builder<K> {
-        match &self.claims {
-            Some(claims) => informer.within(&claims.shards),
+        match &self.leases {
+            Some(leases) => informer.within(&leases.shards),
             None => informer,
         }
     }
@@ -175,28 +161,44 @@ impl Cluster {
     }
 
     pub(crate) fn deployments(&self) -> Informer<Deployment> {
-        self.informers.deployments.get_or_init(|| self.sharded().start(&self.tasks)).clone()
+        self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn replica_sets(&self) -> Informer<ReplicaSet> {
-        self.informers.replica_sets.get_or_init(|| self.replicated()).clone()
+        self.informers.shared(|| self.owned())
     }
 
     pub(crate) fn replication_controllers(&self) -> Informer<ReplicationController> {
-        self.informers.replication_controllers.get_or_init(|| self.replicated()).clone()
+        self.informers.shared(|| self.owned())
     }
 
-    fn replicated<K: Known>(&self) -> Informer<K> {
+    fn owned<K: Known>(&self) -> Informer<K> {
         let owner = |set: &K| owner::controller_of(set.meta()).map(|r| r.uid.clone()).into_iter().collect();
-        self.sharded().index(REPLICA_SET_OWNER, owner).start(&self.tasks)
+        self.sharded().index(OWNER, owner).start(&self.tasks)
     }
 
     pub(crate) fn daemon_sets(&self) -> Informer<DaemonSet> {
-        self.informers.daemon_sets.get_or_init(|| self.sharded().start(&self.tasks)).clone()
+        self.informers.shared(|| self.sharded().start(&self.tasks))
+    }
+
+    pub(crate) fn stateful_sets(&self) -> Informer<StatefulSet> {
+        self.informers.shared(|| self.sharded().start(&self.tasks))
+    }
+
+    pub(crate) fn jobs(&self) -> Informer<Job> {
+        self.informers.shared(|| self.owned())
+    }
+
+    pub(crate) fn cron_jobs(&self) -> Informer<CronJob> {
+        self.informers.shared(|| self.sharded().start(&self.tasks))
+    }
+
+    pub(crate) fn disruption_budgets(&self) -> Informer<PodDisruptionBudget> {
+        self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn revisions(&self) -> Informer<ControllerRevision> {
-        self.informers.revisions.get_or_init(|| self.sharded().start(&self.tasks)).clone()
+        self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn pods(&self) -> Informer<Pod> {
@@ -210,11 +212,11 @@ impl Cluster {
             let pods = self.sharded().index(POD_CONTROLLER, controller).index(POD_NODE, node);
             pods.index(POD_CLAIM, claims).start(&self.tasks)
         };
-        self.informers.pods.get_or_init(start).clone()
+        self.informers.shared(start)
     }
 
     pub(crate) fn services(&self) -> Informer<Service> {
-        self.informers.services.get_or_init(|| self.sharded().start(&self.tasks)).clone()
+        self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn slices(&self) -> Informer<EndpointSlice> {
@@ -224,29 +226,29 @@ impl Cluster {
             name.map(|n| format!("{}/{n}", meta.namespace.as_deref().unwrap_or_default())).into_iter().collect()
         };
         let start = || self.sharded().index(SLICE_SERVICE, service).start(&self.tasks);
-        self.informers.slices.get_or_init(start).clone()
+        self.informers.shared(start)
     }
 
     pub(crate) fn endpoints(&self) -> Informer<Endpoints> {
-        self.informers.endpoints.get_or_init(|| self.sharded().start(&self.tasks)).clone()
+        self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn namespaces(&self) -> Informer<Namespace> {
-        self.informers.namespaces.get_or_init(|| self.sharded().start(&self.tasks)).clone()
+        self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn accounts(&self) -> Informer<ServiceAccount> {
-        self.informers.accounts.get_or_init(|| self.sharded().start(&self.tasks)).clone()
+        self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
-    /// The ConfigMaps that hold the certificate authority, one a namespace.
+    /// The ConfigMaps that hold the certificate authority, one a namespace: for one controller.
     pub(crate) fn root_cas(&self) -> Informer<ConfigMap> {
         let name = format!("metadata.name={}", crate::root_ca::CONFIG_MAP);
-        self.informers.root_cas.get_or_init(|| self.sharded().fields(name).start(&self.tasks)).clone()
+        self.sharded().fields(name).start(&self.tasks)
     }
 
     pub(crate) fn claims(&self) -> Informer<PersistentVolumeClaim> {
-        self.informers.claims.get_or_init(|| self.sharded().start(&self.tasks)).clone()
+        self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
     // --- in every worker
@@ -259,12 +261,12 @@ impl Cluster {
             }
         };
         let start = || Informer::builder(&self.reader).transform(strip).start(&self.tasks);
-        self.informers.nodes.get_or_init(start).clone()
+        self.informers.shared(start)
     }
 
     pub(crate) fn device_classes(&self) -> Informer<DeviceClass> {
         let start = || Informer::builder(&self.reader).start(&self.tasks);
-        self.informers.device_classes.get_or_init(start).clone()
+        self.informers.shared(start)
     }
 
     // --- where the leader is
@@ -274,34 +276,38 @@ impl Cluster {
     }
 
     fn within_lead<K: Kept>(&self, informer: Builder<K>) -> Builder<K> {
-        match &self.claims {
-            Some(claims) => informer.within(&claims.leader),
+        match &self.leases {
+            Some(leases) => informer.within(&leases.leader),
             None => informer,
         }
     }
 
     pub(crate) fn node_leases(&self) -> Informer<Lease> {
         let start = || self.whole().namespace("kube-node-lease").start(&self.tasks);
-        self.informers.node_leases.get_or_init(start).clone()
+        self.informers.shared(start)
+    }
+
+    pub(crate) fn cluster_roles(&self) -> Informer<ClusterRole> {
+        self.informers.shared(|| self.whole().start(&self.tasks))
     }
 
     pub(crate) fn volumes(&self) -> Informer<PersistentVolume> {
-        self.informers.volumes.get_or_init(|| self.whole().start(&self.tasks)).clone()
+        self.informers.shared(|| self.whole().start(&self.tasks))
     }
 
     pub(crate) fn volume_classes(&self) -> Informer<VolumeAttributesClass> {
-        self.informers.volume_classes.get_or_init(|| self.whole().start(&self.tasks)).clone()
+        self.informers.shared(|| self.whole().start(&self.tasks))
     }
 
     pub(crate) fn signing_requests(&self) -> Informer<CertificateSigningRequest> {
-        self.informers.signing_requests.get_or_init(|| self.whole().start(&self.tasks)).clone()
+        self.informers.shared(|| self.whole().start(&self.tasks))
     }
 
     /// The Secrets that are bootstrap tokens.
     pub(crate) fn bootstrap_tokens(&self) -> Informer<Secret> {
         let of_type = format!("type={}", bootstrap::TYPE);
         let start = || self.whole().namespace(bootstrap::NAMESPACE).fields(of_type).start(&self.tasks);
-        self.informers.bootstrap_tokens.get_or_init(start).clone()
+        self.informers.shared(start)
     }
 
     /// What is published about the cluster: for one controller.

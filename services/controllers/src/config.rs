@@ -126,16 +126,6 @@ pub struct Config {
     pub trace_window: Duration,
 }
 
-/// Other names of controllers, by those they have here.
-const ALIASES: [(&str, &str); 7] = [
-    ("persistentvolumeclaim-protection", "pvc-protection"),
-    ("persistentvolume-protection", "pv-protection"),
-    ("certificatesigningrequest-approving", "csrapproving"),
-    ("certificatesigningrequest-signing", "csrsigning"),
-    ("certificatesigningrequest-cleaner", "csrcleaner"),
-    ("bootstrap-signer", "bootstrapsigner"),
-    ("token-cleaner", "tokencleaner"),
-];
 /// Controllers that run only where they are named.
 const ON_REQUEST: [&str; 2] = ["bootstrap-signer", "token-cleaner"];
 /// How often a kubelet with the usual flags renews its Lease.
@@ -184,12 +174,7 @@ impl Config {
     /// Whether a controller of this name runs.
     #[must_use]
     pub fn enabled(&self, name: &str) -> bool {
-        let alias = ALIASES.iter().find(|(of, _)| *of == name).map(|(_, alias)| *alias);
-        let is_it = |entry: &str| {
-            entry == name
-                || entry.strip_suffix("-controller") == Some(name)
-                || alias.is_some_and(|alias| entry == alias)
-        };
+        let is_it = |entry: &str| crate::catalog::resolve(entry) == Some(name);
         if self.controllers.iter().filter_map(|entry| entry.strip_prefix('-')).any(is_it) {
             return false;
         }

@@ -4,11 +4,11 @@
 //! tested without any I/O, and a thin executor. What wakes a key, that it runs once at a time, back-off, fences and traces
 //! are the engine's (`trireme-client`).
 //!
-//! Any number of workers share the cluster's namespaces ([`claims`]). What concerns the whole cluster one of them does, the
+//! Any number of workers share the cluster's namespaces ([`leases`]). What concerns the whole cluster one of them does, the
 //! leader, and another when that is gone.
 //!
 //! Actors: the informers, shared by all controllers ([`cluster`]); one engine a controller, each with its queue and workers;
-//! the two claims; event recorders. Whatever a worker remembers itself (when it last saw a node live, whose turn it is to be
+//! the two leases; event recorders. Whatever a worker remembers itself (when it last saw a node live, whose turn it is to be
 //! evicted, ranges it has just given away) can be lost: the next worker sees it anew and errs on the side of waiting.
 //!
 //! Invariants: a planner does no I/O and knows no clock but what it is given; every write is idempotent or compares what it
@@ -16,23 +16,32 @@
 
 mod admission_policies;
 mod bootstrap;
+mod catalog;
 mod certificates;
-mod claims;
 mod cluster;
 mod common;
 mod config;
+mod cronjob;
 mod daemonset;
 mod deployment;
+mod disruption;
 mod endpoints;
 mod endpointslice;
+mod entry;
 mod garbage;
+mod informers;
+mod job;
+mod leases;
 mod namespace;
 mod nodes;
 mod protection;
 mod quota;
 mod replicaset;
+mod role_aggregation;
 mod root_ca;
 mod service_account;
+mod slim;
+mod statefulset;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -48,6 +57,7 @@ use trireme_service::health::Scope;
 use certificates::signer::Signing;
 use cluster::Cluster;
 pub use config::Config;
+pub use entry::main;
 
 /// The user agent's first word, which is the field manager of what is written.
 const COMPONENT: &str = "kube-controller-manager";
@@ -60,6 +70,10 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     if let Some(doubt) = config.doubt() {
         tracing::warn!("{doubt}");
     }
+    // A warning and not an error, since Kubernetes has controllers that Trireme lacks.
+    for name in catalog::unknown(&config.controllers) {
+        tracing::warn!("--controllers: ignoring {name:?}, which is not in the list of known controllers");
+    }
     // Old kinds (Endpoints, for one) are looked after as long as they are served.
     let client = Client::new(ClientConfig::from_args(&config.client, COMPONENT)?.without_warnings())?;
     let reachable = context.health.flag("apiserver", Scope::Ready);
@@ -67,14 +81,14 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     let guard = delegation::guard(&config.serving, &tasks)?;
     context.serve_secure_pages(&config.serving, config.secure_port, guard).await?;
 
-    let claims = config.leader_elect.then(|| claims::Claims::start(&client, &config, &tasks)).transpose()?;
+    let leases = config.leader_elect.then(|| leases::Leases::start(&client, &config, &tasks)).transpose()?;
     let workers = config.concurrent_syncs;
     let accounts = config.use_service_account_credentials.then(|| client.service_accounts()).transpose()?;
-    let cluster = Cluster::new(client.clone(), accounts, tasks.clone(), Arc::new(config), claims.clone());
-    if let Some(claims) = claims {
-        claims.show(&context.pages);
+    let cluster = Cluster::new(client.clone(), accounts, tasks.clone(), Arc::new(config), leases.clone());
+    if let Some(leases) = leases {
+        leases.show(&context.pages);
         let counted = cluster.clone();
-        tasks.spawn("weigh", claims.weigh(move || counted.weights()));
+        tasks.spawn("weigh", leases.weigh(move || counted.weights()));
     }
     for (name, controller) in start(&cluster, workers)? {
         tasks.spawn(name, controller);
@@ -94,6 +108,7 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
     let config = cluster.config.clone();
     let mut running: Vec<(&'static str, Running)> = Vec::new();
     let mut add = |name: &'static str, account: &str, workers: usize, make: Make<'_>| {
+        debug_assert_eq!(catalog::resolve(name), Some(name));
         if config.enabled(name) {
             let (controller, reconciler) = make(&cluster.acting_as(account));
             running.push((name, Box::pin(controller.run(workers, reconciler))));
@@ -104,7 +119,16 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
     let replicated = &replicaset::controller::<ReplicationController>;
     add("replicationcontroller", "replication-controller", workers, replicated);
     add("daemonset", "daemon-set-controller", workers, &daemonset::controller);
+    add("statefulset", "statefulset-controller", workers, &statefulset::controller);
+    add("job", "job-controller", workers, &job::controller);
+    add("job", "job-controller", workers, &job::orphans::controller);
+    add("cronjob", "cronjob-controller", workers, &cronjob::controller);
+    add("ttl-after-finished", "ttl-after-finished-controller", workers, &job::ttl::controller);
+    add("disruption", "disruption-controller", workers, &disruption::controller);
+    add("disruption", "disruption-controller", 1, &disruption::stale::controller);
     add("endpointslice", "endpointslice-controller", workers, &endpointslice::controller);
+    add("endpointslice-mirroring", "endpointslicemirroring-controller", workers, &endpointslice::mirroring::controller);
+    add("clusterrole-aggregation", "clusterrole-aggregation-controller", 1, &role_aggregation::controller);
     add("endpoints", "endpoint-controller", workers, &endpoints::controller);
     add("namespace", "namespace-controller", workers, &namespace::controller);
     add("serviceaccount", "service-account-controller", 1, &service_account::controller);

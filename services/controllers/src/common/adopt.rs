@@ -13,12 +13,25 @@ pub(crate) async fn settle<K: Known, O: Known>(
     owner: &O,
     sorted: Sorted<K>,
 ) -> Result<Vec<Arc<K>>, Error> {
+    settle_with_finalizer(client, owner, sorted, None).await
+}
+
+/// As [`settle`], and adds a finalizer to each adopted object in the same write.
+pub(crate) async fn settle_with_finalizer<K: Known, O: Known>(
+    client: &Client,
+    owner: &O,
+    sorted: Sorted<K>,
+    finalizer: Option<&str>,
+) -> Result<Vec<Arc<K>>, Error> {
     let namespace = owner.meta().namespace.clone().unwrap_or_default();
     let api = client.namespaced::<K>(&namespace);
     let mut mine = sorted.mine;
     if !sorted.adopt.is_empty() && still_wants(client, owner).await? {
         for orphan in sorted.adopt {
-            let patch = json!({"metadata": {"ownerReferences": [reference_to(owner)], "uid": orphan.uid()}});
+            let mut patch = json!({"metadata": {"ownerReferences": [reference_to(owner)], "uid": orphan.uid()}});
+            if let Some(finalizer) = finalizer {
+                patch["metadata"]["finalizers"] = json!([finalizer]);
+            }
             match api.patch(&orphan.key().name, &PatchParams::default(), &Patch::Strategic(patch)).await {
                 Ok(adopted) => mine.push(Arc::new(adopted)),
                 Err(error) if error.is_not_found() => {}

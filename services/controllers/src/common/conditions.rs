@@ -1,6 +1,8 @@
 //! Conditions of pods and nodes, and comparing counts that may be absent.
 
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, PodCondition};
+
+use crate::slim::Pod;
 
 /// A condition of a pod.
 pub(crate) fn of_pod<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {

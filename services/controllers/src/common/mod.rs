@@ -1,7 +1,9 @@
 //! What several controllers need: ownership, pods, selectors, names, hashes.
 
 pub(crate) mod adopt;
+pub(crate) mod amounts;
 pub(crate) mod conditions;
+pub(crate) mod effects;
 pub(crate) mod hash;
 pub(crate) mod history;
 pub(crate) mod names;
@@ -9,6 +11,9 @@ pub(crate) mod owner;
 pub(crate) mod placement;
 pub(crate) mod podmaker;
 pub(crate) mod pods;
+pub(crate) mod rank;
+pub(crate) mod revisions;
+pub(crate) mod scalable;
 pub(crate) mod selector;
 pub(crate) mod served;
 pub(crate) mod taint;

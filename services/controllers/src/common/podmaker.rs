@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{self, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use trireme_client::{Client, DeleteParams, Error, EventRecorder, EventType, Known, Object};
 
-use super::{names, owner};
+use super::{effects, names, owner};
+use crate::slim::Pod;
 
 /// Makes and deletes pods for owners of any kind.
 #[derive(Debug, Clone)]
@@ -17,10 +18,10 @@ pub(crate) struct PodMaker {
 }
 
 /// The pod that a template describes, with a name that is chosen here once.
-pub(crate) fn from_template<O: Known>(template: &PodTemplateSpec, owner: &O) -> Pod {
+pub(crate) fn from_template<O: Known>(template: &PodTemplateSpec, owner: &O) -> v1::Pod {
     let meta = template.metadata.clone().unwrap_or_default();
     let base = names::prefix(owner.meta().name.as_deref().unwrap_or_default());
-    Pod {
+    v1::Pod {
         metadata: ObjectMeta {
             name: Some(names::generate(&base)),
             generate_name: Some(base),
@@ -38,17 +39,7 @@ pub(crate) fn from_template<O: Known>(template: &PodTemplateSpec, owner: &O) -> 
 
 /// How many to make at a time, until there are `count` or they are no longer wanted.
 fn batches(count: usize, is_wanted: impl Fn() -> bool) -> impl Iterator<Item = usize> {
-    let mut remaining = count;
-    let mut most = 1;
-    std::iter::from_fn(move || {
-        let size = remaining.min(most);
-        if size == 0 || !is_wanted() {
-            return None;
-        }
-        remaining -= size;
-        most *= 2;
-        Some(size)
-    })
+    effects::slow_start(count).take_while(move |_| is_wanted())
 }
 
 impl PodMaker {
@@ -59,10 +50,11 @@ impl PodMaker {
         owner: &O,
         count: usize,
         is_wanted: impl Fn() -> bool,
-        make: impl Fn() -> Pod,
+        make: impl Fn(usize) -> v1::Pod,
     ) -> Result<(), Error> {
+        let mut numbers = 0..count;
         for size in batches(count, is_wanted) {
-            let pods: Vec<Pod> = (0..size).map(|_| make()).collect();
+            let pods: Vec<_> = numbers.by_ref().take(size).map(&make).collect();
             let results = join_all(pods.iter().map(|pod| self.create_one(owner, pod))).await;
             results.into_iter().collect::<Result<Vec<()>, _>>()?;
         }
@@ -70,9 +62,9 @@ impl PodMaker {
     }
 
     /// Makes one pod.
-    pub(crate) async fn create_one<O: Known>(&self, owner: &O, pod: &Pod) -> Result<(), Error> {
+    pub(crate) async fn create_one<O: Known>(&self, owner: &O, pod: &v1::Pod) -> Result<(), Error> {
         let namespace = owner.meta().namespace.clone().unwrap_or_default();
-        match self.client.namespaced::<Pod>(namespace).create_certainly(pod).await {
+        match self.client.namespaced(namespace).create_certainly(pod).await {
             Ok(made) => {
                 let name = made.metadata.name.unwrap_or_default();
                 self.events.event(owner, EventType::Normal, "SuccessfulCreate", format!("Created pod: {name}"));

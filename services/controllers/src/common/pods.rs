@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 use trireme_client::{Object, ObjectKey};
 
 use super::conditions;
+use crate::slim::Pod;
 
 /// The pod's phase.
 pub(crate) fn phase(pod: &Pod) -> &str {

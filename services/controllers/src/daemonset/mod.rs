@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use trireme_client::backoff::exponential;
@@ -19,7 +19,8 @@ use trireme_client::{
 use crate::cluster::{Cluster, POD_CONTROLLER};
 use crate::common::history::{self, Current, hash_of};
 use crate::common::podmaker::{PodMaker, from_template};
-use crate::common::{adopt, owner, pods, selector};
+use crate::common::{adopt, owner, pods, revisions, selector};
+use crate::slim::Pod;
 use plan::{Observed, Plan};
 
 const NAME: &str = "daemonset";
@@ -120,28 +121,12 @@ impl Reconciler for DaemonSets {
 impl DaemonSets {
     /// The revision of the present template exists and is the newest.
     async fn keep(&self, set: &DaemonSet, current: &Current) -> Result<(), ReconcileError> {
-        let api = self.maker.client.namespaced::<ControllerRevision>(set.key().namespace);
-        if current.revision.metadata.resource_version.is_some() {
-            if current.renumbered {
-                api.update(&PostParams::default(), &current.revision).await?;
-            }
-            return Ok(());
-        }
-        let error = match api.create(&PostParams::default(), &current.revision).await {
-            Err(error) if error.is_already_exists() => error,
-            other => return other.map(drop).map_err(Into::into),
+        let collided = || {
+            let mut set = set.clone();
+            *set.status.get_or_insert_default().collision_count.get_or_insert(0) += 1;
+            set
         };
-        let taken = api.get_opt(&current.revision.key().name).await?;
-        if taken.is_some_and(|t| t.data == current.revision.data) {
-            return Ok(());
-        }
-        // Another template has this name: the next round chooses another.
-        let mut updated = set.clone();
-        let collisions = &mut updated.status.get_or_insert_default().collision_count;
-        *collisions = Some(collisions.unwrap_or(0) + 1);
-        let sets = self.maker.client.namespaced::<DaemonSet>(set.key().namespace);
-        sets.update_status(&PostParams::default(), &updated).await?;
-        Err(error.into())
+        Ok(revisions::store(&self.maker.client, set, current, collided).await?)
     }
 
     async fn execute(&self, set: &DaemonSet, plan: Plan, hash: &str) -> Result<(), ReconcileError> {
@@ -157,11 +142,7 @@ impl DaemonSets {
             }
         }
         let nodes: Vec<String> = plan.create.into_iter().take(BURST).collect();
-        let next = std::sync::atomic::AtomicUsize::new(0);
-        let make = || {
-            let at = next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            from_template(&plan::template_for(set, hash, &nodes[at.min(nodes.len() - 1)]), set)
-        };
+        let make = |n: usize| from_template(&plan::template_for(set, hash, &nodes[n]), set);
         self.maker.create(set, nodes.len(), || true, make).await?;
         let delete: Vec<_> = plan.delete.into_iter().take(BURST).collect();
         self.maker.delete(set, &delete).await?;

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
 use k8s_openapi::api::core::v1::{
-    Affinity, Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, PodTemplateSpec, Toleration,
+    Affinity, Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodSpec, PodTemplateSpec, Toleration,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use trireme_client::Object;
-use trireme_machinery::int_or_string::IntOrString as Share;
 
 use crate::common::conditions::count;
 use crate::common::history::{HASH, hash_of};
 use crate::common::taint::{NO_EXECUTE, NO_SCHEDULE, tolerated};
-use crate::common::{placement, pods};
+use crate::common::{amounts, placement, pods};
+use crate::slim::Pod;
 
 /// The label that older versions of pods were known by.
 const GENERATION: &str = "pod-template-generation";
@@ -132,13 +132,7 @@ fn is_updated(set: &DaemonSet, pod: &Pod, hash: &str) -> bool {
 }
 
 fn share(value: Option<&IntOrString>, total: usize) -> usize {
-    let total = i32::try_from(total).unwrap_or(i32::MAX);
-    let share = match value {
-        Some(IntOrString::Int(number)) => Share::Int(*number),
-        Some(IntOrString::String(text)) => Share::String(text.clone()),
-        None => return 0,
-    };
-    usize::try_from(share.scaled(total, true).unwrap_or(0)).unwrap_or(0)
+    amounts::length(amounts::scaled(value, i32::try_from(total).unwrap_or(i32::MAX), true))
 }
 
 /// (surge, unavailable) of a rolling update over so many nodes.
@@ -444,7 +438,7 @@ mod tests {
         let template = template_for(&rolling(), "h", "n1");
         let spec = template.spec.unwrap();
         assert_eq!(spec.tolerations.as_ref().unwrap().len(), 6);
-        let pod = Pod { spec: Some(spec), ..Pod::default() };
+        let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
         assert_eq!(target(&pod).as_deref(), Some("n1"));
     }
 }

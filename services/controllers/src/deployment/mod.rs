@@ -17,7 +17,6 @@ mod walk;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
-use k8s_openapi::api::core::v1::Pod;
 use trireme_client::{
     Action, Client, Clock, Controller, DeleteParams, Error, EventRecorder, EventType, Object, ObjectKey, PostParams,
     ReconcileError, Reconciler, Store,
@@ -25,6 +24,7 @@ use trireme_client::{
 
 use crate::cluster::{Cluster, POD_CONTROLLER};
 use crate::common::{adopt, owner, pods, selector};
+use crate::slim::Pod;
 use plan::{Observed, Plan, Write};
 
 const NAME: &str = "deployment";

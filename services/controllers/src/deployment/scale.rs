@@ -1,10 +1,9 @@
 //! Arithmetic of rollouts: how many more or fewer pods than wanted there may be, and who gets which share.
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use trireme_machinery::int_or_string::IntOrString as Share;
 
 use super::sets::{self, size};
+use crate::common::amounts::scaled;
 
 /// How many pods are wanted.
 pub(super) fn wanted(deployment: &Deployment) -> i32 {
@@ -17,21 +16,12 @@ pub(super) fn is_rolling(deployment: &Deployment) -> bool {
     strategy.is_none_or(|s| s == "RollingUpdate")
 }
 
-fn share(value: Option<&IntOrString>, total: i32, round_up: bool) -> i32 {
-    let share = match value {
-        Some(IntOrString::Int(number)) => Share::Int(*number),
-        Some(IntOrString::String(text)) => Share::String(text.clone()),
-        None => Share::Int(0),
-    };
-    share.scaled(total, round_up).unwrap_or(0)
-}
-
 /// (surge, unavailable): surge rounds up, unavailable down; both zero would stand still, so one may be unavailable.
 fn fences(deployment: &Deployment) -> (i32, i32) {
     let rolling = deployment.spec.strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
     let total = wanted(deployment);
-    let surge = share(rolling.and_then(|r| r.max_surge.as_ref()), total, true);
-    let unavailable = share(rolling.and_then(|r| r.max_unavailable.as_ref()), total, false);
+    let surge = scaled(rolling.and_then(|r| r.max_surge.as_ref()), total, true);
+    let unavailable = scaled(rolling.and_then(|r| r.max_unavailable.as_ref()), total, false);
     if surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable) }
 }
 

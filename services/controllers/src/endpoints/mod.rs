@@ -4,13 +4,14 @@ mod plan;
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Endpoints, Pod, Service};
+use k8s_openapi::api::core::v1::{Endpoints, Service};
 use trireme_client::{
     Action, Change, Client, Controller, DeleteParams, Object, ObjectKey, PostParams, ReconcileError, Reconciler, Store,
 };
 
 use crate::cluster::Cluster;
 use crate::endpointslice::{selector, services_of};
+use crate::slim::Pod;
 
 const NAME: &str = "endpoints";
 

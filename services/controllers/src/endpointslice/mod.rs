@@ -1,11 +1,12 @@
 //! EndpointSlices: where the pods of a Service are.
 
+pub(crate) mod mirroring;
 mod plan;
 pub(crate) mod ports;
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use trireme_client::{
     Action, Change, Client, Controller, DeleteParams, Object, ObjectKey, PostParams, ReconcileError, Reconciler, Store,
@@ -13,6 +14,7 @@ use trireme_client::{
 use trireme_machinery::labels::Selector;
 
 use crate::cluster::{Cluster, SLICE_SERVICE};
+use crate::slim::Pod;
 use plan::Observed;
 
 const NAME: &str = "endpointslice";

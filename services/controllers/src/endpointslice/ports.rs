@@ -1,7 +1,9 @@
 //! Ports and addresses of a pod as a Service sees them.
 
-use k8s_openapi::api::core::v1::{Container, Pod, Service, ServicePort};
+use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::slim::{Container, Pod};
 
 /// The number behind a Service's port in a pod; `None`: the pod has no port of that name.
 pub(crate) fn target(pod: &Pod, port: &ServicePort) -> Option<i32> {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::core::v1::Namespace;
 use serde_json::json;
 use trireme_client::{
     Action, Client, Clock, Controller, DeleteParams, Error, ListParams, Object, ObjectKey, PostParams, Propagation,
@@ -15,6 +15,7 @@ use trireme_client::{
 
 use crate::cluster::Cluster;
 use crate::common::pods;
+use crate::slim::Pod;
 use conditions::Found;
 
 const NAME: &str = "namespace";

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{Node, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -19,6 +19,7 @@ use trireme_client::{
 
 use crate::cluster::{Cluster, POD_NODE};
 use crate::common::pods;
+use crate::slim::Pod;
 
 const NAME: &str = "pod-garbage-collector";
 const ENDED: &str = "ended-pods";

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 use trireme_client::{
     Action, Change, Client, Clock, Controller, EventRecorder, EventType, Object, ObjectKey, Patch, PatchParams,
@@ -11,6 +11,7 @@ use trireme_client::{
 
 use crate::cluster::{Cluster, POD_NODE};
 use crate::common::{conditions, pods};
+use crate::slim::Pod;
 
 const NAME: &str = "pod-readiness";
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Node, Pod, PodCondition, Taint, Toleration};
+use k8s_openapi::api::core::v1::{Node, PodCondition, Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -17,6 +17,7 @@ use trireme_client::{
 
 use crate::cluster::{Cluster, POD_NODE};
 use crate::common::taint::{NO_EXECUTE, tolerates};
+use crate::slim::Pod;
 
 const NAME: &str = "taint-eviction";
 /// Whenever this many more pods are to go, those that are not known any more are forgotten.
@@ -64,9 +65,9 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-fn placed(pod: &Pod) -> (Option<&str>, Option<&Vec<Toleration>>, bool) {
+fn placed(pod: &Pod) -> (Option<&str>, Option<&[Toleration]>, bool) {
     let spec = pod.spec.as_ref();
-    (spec.and_then(|s| s.node_name.as_deref()), spec.and_then(|s| s.tolerations.as_ref()), pod.is_deleting())
+    (spec.and_then(|s| s.node_name.as_deref()), spec.and_then(|s| s.tolerations.as_deref()), pod.is_deleting())
 }
 
 fn evicting(node: &Node) -> Vec<Taint> {

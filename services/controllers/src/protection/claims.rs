@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use trireme_client::{
     Action, Change, Client, Controller, ListParams, Object, ObjectKey, ReconcileError, Reconciler, Store,
 };
@@ -10,6 +10,7 @@ use trireme_client::{
 use super::{Step, concerns, plan, write};
 use crate::cluster::{Cluster, POD_CLAIM};
 use crate::common::{owner, pods};
+use crate::slim::Pod;
 
 const NAME: &str = "persistentvolumeclaim-protection";
 const FINALIZER: &str = "kubernetes.io/pvc-protection";

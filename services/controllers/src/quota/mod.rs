@@ -94,7 +94,7 @@ impl Surroundings for Quotas {
 
     fn pod(&self, namespace: &str, name: &str) -> Option<Value> {
         let pod = self.sources.devices.as_ref()?.pods.store().find(namespace, name)?;
-        serde_json::to_value(&*pod).ok()
+        serde_json::to_value(&*pod).ok().map(crate::common::hash::without_empty)
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{
-    ConfigMap, PersistentVolumeClaim, Pod, ReplicationController, ResourceQuota, Secret, Service,
+    ConfigMap, PersistentVolumeClaim, ReplicationController, ResourceQuota, Secret, Service,
 };
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
 use serde::Serialize;
@@ -19,6 +19,7 @@ use trireme_machinery::resources::Resources;
 use super::kept::{Bare, Noted};
 use crate::cluster::Cluster;
 use crate::common::{pods, served};
+use crate::slim::Pod;
 
 /// How often the server is asked whether it still has what quotas name, and has more of it.
 const DISCOVERY: Duration = Duration::from_secs(30);
@@ -228,7 +229,7 @@ fn counted<K: Kept>(evaluator: Evaluator, informer: Informer<K>) -> Arc<dyn Sour
 }
 
 fn show<K: Serialize>(object: &K) -> Value {
-    serde_json::to_value(object).unwrap_or_default()
+    crate::common::hash::without_empty(serde_json::to_value(object).unwrap_or_default())
 }
 
 /// Whether a pod has ended, got a deadline, or was resized.

@@ -2,17 +2,16 @@
 
 mod kinds;
 mod plan;
-mod rank;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
 use trireme_client::{Action, Clock, Controller, ObjectKey, PostParams, ReconcileError, Reconciler, Store};
 
-use crate::cluster::{Cluster, POD_CONTROLLER, REPLICA_SET_OWNER};
+use crate::cluster::{Cluster, OWNER, POD_CONTROLLER, candidate_pods};
 use crate::common::podmaker::{PodMaker, from_template};
 use crate::common::{adopt, owner, pods};
+use crate::slim::Pod;
 use kinds::Replicated;
 
 /// When to look again at a set whose first pods were made, should nothing be heard of them.
@@ -43,8 +42,7 @@ impl<K: Replicated> Reconciler for Replicas<K> {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(object) = self.sets.get(key) else { return Ok(Action::Done) };
         let (set, wanted) = (object.as_set(), object.selector());
-        let mut known = self.pods.by_index(POD_CONTROLLER, object.uid());
-        known.extend(self.orphans(&key.namespace));
+        let known = candidate_pods(&self.pods, &*object);
         let first = known.is_empty() && set.status.as_ref().is_none_or(|status| status.replicas == 0);
         let (active, leaving): (Vec<_>, Vec<_>) = known.into_iter().partition(|p| pods::is_active(p));
         let sorted = owner::sort(&*object, &wanted, active);
@@ -61,7 +59,7 @@ impl<K: Replicated> Reconciler for Replicas<K> {
             latest.is_some_and(|set| set.uid() == object.uid() && set.meta().generation == object.meta().generation)
         };
         let managed = async {
-            self.maker.create(&*object, plan.create, is_wanted, || from_template(&template, &*object)).await?;
+            self.maker.create(&*object, plan.create, is_wanted, |_| from_template(&template, &*object)).await?;
             self.maker.delete(&*object, &plan.delete).await
         }
         .await;
@@ -80,14 +78,10 @@ impl<K: Replicated> Reconciler for Replicas<K> {
 }
 
 impl<K: Replicated> Replicas<K> {
-    fn orphans(&self, namespace: &str) -> Vec<Arc<Pod>> {
-        self.pods.by_index(POD_CONTROLLER, &crate::cluster::orphans_of(namespace))
-    }
-
     /// The pods of every set with the same owner: a rollout's old and new sets are judged together.
     fn related(&self, set: &K) -> Vec<Arc<Pod>> {
         let sets = match owner::controller_of(set.meta()) {
-            Some(reference) => self.sets.by_index(REPLICA_SET_OWNER, &reference.uid),
+            Some(reference) => self.sets.by_index(OWNER, &reference.uid),
             None => return self.pods.by_index(POD_CONTROLLER, set.uid()),
         };
         sets.iter().flat_map(|s| self.pods.by_index(POD_CONTROLLER, s.uid())).collect()

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use trireme_client::Object;
 use trireme_machinery::labels::Selector;
 
-use super::rank;
+use crate::common::rank;
 use crate::common::{conditions::count, pods};
+use crate::slim::Pod;
 
 /// At most so many pods are made or deleted in a round.
 const BURST: usize = 500;

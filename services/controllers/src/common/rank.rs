@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 use trireme_client::Object;
 
 use crate::common::pods;
+use crate::slim::{ContainerStatus, List, Pod};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
@@ -73,9 +73,7 @@ fn cost(pod: &Pod) -> i32 {
 /// Restarts of the containers, and after them of the side cars.
 fn restarts(pod: &Pod) -> (i32, i32) {
     let Some(status) = &pod.status else { return (0, 0) };
-    let most = |statuses: &Option<Vec<k8s_openapi::api::core::v1::ContainerStatus>>| {
-        statuses.iter().flatten().map(|s| s.restart_count).max().unwrap_or(0)
-    };
+    let most = |statuses: &List<ContainerStatus>| statuses.iter().flatten().map(|s| s.restart_count).max().unwrap_or(0);
     (most(&status.container_statuses), most(&status.init_container_statuses))
 }
 

@@ -1,11 +1,11 @@
-//! The claims of a worker: over its share of the namespaces, and over what one worker does for the whole cluster.
+//! The shard leases of a worker: over its share of the namespaces, and over what one worker does for the whole cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use trireme_client::claims::{Overview, Settings};
-use trireme_client::{Claim, Client, Tasks};
+use trireme_client::{Client, ShardLease, Tasks};
 use trireme_service::pages::{self, Page};
 
 use crate::Config;
@@ -21,20 +21,20 @@ const QUIET: u64 = 100;
 
 /// See the module.
 #[derive(Debug, Clone)]
-pub(crate) struct Claims {
+pub(crate) struct Leases {
     /// Over its shards.
-    pub(crate) shards: Claim,
+    pub(crate) shards: ShardLease,
     /// Over the cluster's own affairs.
-    pub(crate) leader: Claim,
+    pub(crate) leader: ShardLease,
 }
 
-impl Claims {
+impl Leases {
     /// Starts to want both.
     pub(crate) fn start(client: &Client, config: &Config, tasks: &Tasks) -> anyhow::Result<Self> {
         let (name, host) = (&config.leader_elect_resource_name, trireme_service::hostname()?);
         let start = |settings: Settings| {
             let settings = if config.leader_elect_single { settings.alone() } else { settings.doing(&config.list()) };
-            Claim::start(client, settings.duration(config.claim_duration), tasks)
+            ShardLease::start(client, settings.duration(config.claim_duration), tasks)
         };
         let shards = start(Settings::sharded(name, config.shards, &host));
         let leader = start(Settings::single(format!("{name}-leader"), &host));

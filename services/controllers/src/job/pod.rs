@@ -1,0 +1,114 @@
+//! The Pods of a Job: building them, and reading the metadata that the controller put on them.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::batch::v1::{Job, JobSpec};
+use k8s_openapi::api::core::v1::{self, EnvVar, EnvVarSource, ObjectFieldSelector};
+use trireme_client::Object;
+
+use crate::common::{conditions, names, podmaker, pods};
+use crate::slim::Pod;
+
+/// Keeps a Pod in the API until its Job has counted it.
+pub(super) const FINALIZER: &str = "batch.kubernetes.io/job-tracking";
+const INDEX: &str = "batch.kubernetes.io/job-completion-index";
+const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
+const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
+const IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
+/// The longest prefix that a generated name keeps.
+const MAX_PREFIX: usize = 58;
+
+/// A Pod to create.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Attempt {
+    pub(super) index: Option<i32>,
+    /// The earlier failures of the index, with `backoffLimitPerIndex`.
+    pub(super) failures: i32,
+    /// Those that the failure policy ignored.
+    pub(super) ignored: i32,
+}
+
+impl Attempt {
+    /// The attempt that an existing Pod is. An index outside the Job's range is `None`.
+    pub(super) fn of(spec: &JobSpec, pod: &Pod) -> Self {
+        let number = |name| pod.metadata.annotations.as_ref()?.get(name)?.parse::<i32>().ok().filter(|n| *n >= 0);
+        Self {
+            index: number(INDEX).filter(|index| is_indexed(spec) && Some(*index) < spec.completions),
+            failures: number(FAILURES).unwrap_or(0),
+            ignored: number(IGNORED_FAILURES).unwrap_or(0),
+        }
+    }
+
+    pub(super) fn earlier_failures(self) -> i32 {
+        self.failures.saturating_add(self.ignored)
+    }
+
+    pub(super) fn build(self, job: &Job, spec: &JobSpec) -> v1::Pod {
+        let mut pod = podmaker::from_template(&spec.template, job);
+        let finalizers = pod.metadata.finalizers.get_or_insert_default();
+        finalizers.retain(|finalizer| finalizer != FINALIZER);
+        finalizers.push(FINALIZER.to_owned());
+        let Some(index) = self.index else { return pod };
+
+        let (name, suffix) = (job.key().name, format!("-{index}-"));
+        let prefix = format!("{name:.*}{suffix}", MAX_PREFIX - suffix.len());
+        pod.metadata.name = Some(names::generate(&prefix));
+        pod.metadata.generate_name = Some(prefix);
+        pod.metadata.labels.get_or_insert_default().insert(INDEX.to_owned(), index.to_string());
+        let annotations = [
+            (INDEX, index, true),
+            (FAILURES, self.failures, spec.backoff_limit_per_index.is_some()),
+            (IGNORED_FAILURES, self.ignored, self.ignored > 0),
+        ];
+        for (key, value, _) in annotations.into_iter().filter(|(.., applies)| *applies) {
+            pod.metadata.annotations.get_or_insert_default().insert(key.to_owned(), value.to_string());
+        }
+        let pod_spec = pod.spec.get_or_insert_default();
+        pod_spec.hostname = Some(format!("{name}-{index}"));
+        pod_spec.containers.iter_mut().chain(pod_spec.init_containers.iter_mut().flatten()).for_each(expose_index);
+        pod
+    }
+}
+
+fn expose_index(container: &mut v1::Container) {
+    let variables = container.env.get_or_insert_default();
+    if variables.iter().all(|variable| variable.name != INDEX_VARIABLE) {
+        let field_ref =
+            Some(ObjectFieldSelector { field_path: format!("metadata.labels['{INDEX}']"), api_version: None });
+        let value_from = Some(EnvVarSource { field_ref, ..EnvVarSource::default() });
+        variables.push(EnvVar { name: INDEX_VARIABLE.to_owned(), value: None, value_from });
+    }
+}
+
+pub(super) fn is_indexed(spec: &JobSpec) -> bool {
+    spec.completion_mode.as_deref() == Some("Indexed")
+}
+
+/// Whether a terminating Pod is replaced only once it has stopped.
+pub(super) fn waits_for_termination(spec: &JobSpec) -> bool {
+    spec.pod_replacement_policy.as_deref() == Some("Failed")
+}
+
+pub(super) fn is_tracked(pod: &Pod) -> bool {
+    pod.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER)
+}
+
+pub(super) fn has_succeeded(pod: &Pod) -> bool {
+    pods::phase(pod) == "Succeeded"
+}
+
+pub(super) fn has_failed(spec: &JobSpec, pod: &Pod) -> bool {
+    pods::phase(pod) == "Failed" || (pods::is_terminating(pod) && !waits_for_termination(spec))
+}
+
+/// When a Pod finished, from the best evidence that it has.
+pub(super) fn finished_at(pod: &Pod) -> Timestamp {
+    let meta = &pod.metadata;
+    let exits: Option<Vec<_>> =
+        pod.container_statuses().map(|status| Some(status.terminated()?.finished_at.as_ref()?.0)).collect();
+    let unready =
+        || Some(conditions::of_pod(pod, "Ready").filter(|c| c.status == "False")?.last_transition_time.as_ref()?.0);
+    let grace = SignedDuration::from_secs(meta.deletion_grace_period_seconds.unwrap_or(0));
+    let deleted = || meta.deletion_timestamp.as_ref()?.0.checked_sub(grace).ok();
+    let created = meta.creation_timestamp.as_ref().map(|time| time.0);
+    exits.into_iter().flatten().max().or_else(unready).or_else(deleted).or(created).unwrap_or_default()
+}

@@ -1,0 +1,192 @@
+//! StatefulSets: Pods with stable names and storage, started and updated in order.
+
+mod identity;
+mod members;
+mod plan;
+mod retention;
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
+use k8s_openapi::api::core::v1::PodTemplateSpec;
+use trireme_client::{
+    Action, Clock, Controller, DeleteParams, Error, Object, ObjectKey, PostParams, ReconcileError, Reconciler, Store,
+};
+use trireme_machinery::codec::deep;
+
+use crate::cluster::{Cluster, candidate_pods};
+use crate::common::effects::{ignore_not_found, slow_start};
+use crate::common::history::{self, Current};
+use crate::common::{adopt, owner, pods, revisions, selector};
+use crate::slim::Pod;
+use members::Members;
+use plan::{Observed, Step};
+
+struct StatefulSets {
+    members: Members,
+    sets: Store<StatefulSet>,
+    pods: Store<Pod>,
+    revisions: Store<ControllerRevision>,
+    clock: Clock,
+}
+
+pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
+    let (sets, pods, claims, revisions) =
+        (cluster.stateful_sets(), cluster.pods(), cluster.claims(), cluster.revisions());
+    let (of_pod, of_claim, of_revision) = (sets.store(), sets.store(), sets.store());
+    let selector = |set: &StatefulSet| selector::of(&set.spec.selector);
+    let controller = cluster
+        .controller("statefulset")
+        .watch(&sets, |set| vec![set.key()])
+        .watch(&pods, move |pod| owner::concerned(pod, &of_pod, selector))
+        .watch(&revisions, move |revision| owner::concerned(revision, &of_revision, selector))
+        .depends_on(&claims, move |change| {
+            let claim = change.object().key();
+            of_claim
+                .in_namespace(&claim.namespace)
+                .iter()
+                .filter(|set| identity::is_claim_of(set, &claim.name))
+                .map(|set| set.key())
+                .collect()
+        });
+    let members = Members {
+        client: cluster.client.clone(),
+        events: cluster.events("statefulset-controller"),
+        claims: claims.store(),
+    };
+    (
+        controller,
+        Arc::new(StatefulSets {
+            members,
+            sets: sets.store(),
+            pods: pods.store(),
+            revisions: revisions.store(),
+            clock: cluster.clock.clone(),
+        }),
+    )
+}
+
+#[async_trait::async_trait]
+impl Reconciler for StatefulSets {
+    async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
+        let Some(set) = self.sets.get(key) else { return Ok(Action::Done) };
+        let (pods, history) = (self.own_pods(&set).await?, self.history(&set).await?);
+        let current_name = set.status.as_ref().and_then(|status| status.current_revision.as_ref());
+        let current = history
+            .old
+            .iter()
+            .find(|old| old.metadata.name.as_ref() == current_name)
+            .map_or(&history.revision, |old| old);
+        let observed = Observed {
+            set: &set,
+            pods: &pods,
+            current: &current.key().name,
+            update: &history.revision.key().name,
+            now: self.clock.now(),
+        };
+
+        // The status goes first: it records the current revision, which Pods below a partition are recreated from.
+        let status = Some(observed.status());
+        if status != set.status {
+            let updated = StatefulSet { status, ..(*set).clone() };
+            self.members.client.namespaced(&key.namespace).update_status(&PostParams::default(), &updated).await?;
+        }
+        if !set.is_deleting() {
+            self.execute(&observed, current).await?;
+            self.prune(&observed, &history.old).await?;
+        }
+        let wait = pods::next_available(pods.values().map(|pod| &**pod), observed.min_ready_seconds(), observed.now);
+        Ok(wait.map_or(Action::Done, Action::RequeueAfter))
+    }
+}
+
+impl StatefulSets {
+    /// Adopts and releases Pods. Returns the set's own by ordinal.
+    async fn own_pods(&self, set: &StatefulSet) -> Result<BTreeMap<i32, Arc<Pod>>, Error> {
+        let ordinal = |pod: &Pod| identity::ordinal_of(set, &pod.key().name);
+        let mut sorted = owner::sort(set, &selector::of(&set.spec.selector), candidate_pods(&self.pods, set));
+        sorted.adopt.retain(|pod| ordinal(pod).is_some());
+        let own = adopt::settle(&self.members.client, set, sorted).await?;
+        Ok(own.into_iter().filter_map(|pod| Some((ordinal(&pod)?, pod))).collect())
+    }
+
+    /// Adopts revisions, and stores the one of the set's template.
+    async fn history(&self, set: &StatefulSet) -> Result<Current, Error> {
+        let client = &self.members.client;
+        let sorted =
+            owner::sort(set, &selector::of(&set.spec.selector), self.revisions.in_namespace(&set.key().namespace));
+        let collisions = set.status.as_ref().and_then(|status| status.collision_count).unwrap_or(0);
+        let mut history =
+            history::current(set, &set.spec.template, Some(collisions), &adopt::settle(client, set, sorted).await?);
+        // Unlike a DaemonSet's, these revisions carry their hash under a label that differs from the Pods'.
+        let labels = history.revision.metadata.labels.get_or_insert_default();
+        if let Some(hash) = labels.remove(history::HASH) {
+            labels.insert("controller.kubernetes.io/hash".to_owned(), hash);
+        }
+        let collided = || {
+            let mut set = set.clone();
+            set.status.get_or_insert_default().collision_count = Some(collisions + 1);
+            set
+        };
+        if !set.is_deleting() {
+            revisions::store(client, set, &history, collided).await?;
+        }
+        Ok(history)
+    }
+
+    async fn execute(&self, observed: &Observed<'_>, current: &ControllerRevision) -> Result<(), ReconcileError> {
+        // A claim that is deleted on scale-down needs its owner before the Pod goes.
+        for (ordinal, pod) in observed.pods {
+            self.members.repair(observed.set, *ordinal, pod).await?;
+        }
+        let mut steps = observed.steps().into_iter();
+        for size in slow_start(steps.len()) {
+            let batch = steps.by_ref().take(size).map(|step| self.take(step, observed, current));
+            join_all(batch).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+
+    async fn take(
+        &self,
+        step: Step,
+        observed: &Observed<'_>,
+        current: &ControllerRevision,
+    ) -> Result<(), ReconcileError> {
+        let set = observed.set;
+        match step {
+            Step::Delete(ordinal) => self.members.delete(set, &observed.pods[&ordinal]).await?,
+            Step::Create(ordinal) => {
+                let pod = match observed.stays_current(ordinal) {
+                    true => identity::pod(set, ordinal, &template_of(current)?, observed.current),
+                    false => identity::pod(set, ordinal, &set.spec.template, observed.update),
+                };
+                self.members.create(set, ordinal, &pod).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the oldest unused revisions beyond the history limit.
+    async fn prune(&self, observed: &Observed<'_>, old: &[Arc<ControllerRevision>]) -> Result<(), Error> {
+        let mut live: HashSet<_> = observed.pods.values().map(|pod| history::hash_of(&pod.metadata)).collect();
+        live.insert(observed.current);
+        let limit = usize::try_from(observed.set.spec.revision_history_limit.unwrap_or(10)).unwrap_or(usize::MAX);
+        let expired: Vec<_> =
+            old.iter().rev().filter(|revision| !live.contains(&*revision.key().name)).skip(limit).collect();
+        let api = self.members.client.namespaced::<ControllerRevision>(observed.set.key().namespace);
+        for revision in expired {
+            ignore_not_found(api.delete(&revision.key().name, &DeleteParams::uid(revision.uid())).await)?;
+        }
+        Ok(())
+    }
+}
+
+fn template_of(revision: &ControllerRevision) -> Result<PodTemplateSpec, ReconcileError> {
+    // Decoding from text reuses the decoder that is already compiled.
+    let set = trireme_codecs::decode::<StatefulSet>(deep::deserializer(revision.data.0.to_string().as_bytes()));
+    set.map(|set| set.spec.template)
+        .map_err(|error| ReconcileError::other(format!("invalid ControllerRevision {}: {error}", revision.key())))
+}
