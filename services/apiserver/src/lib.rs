@@ -55,6 +55,7 @@ mod describe;
 mod discovery;
 mod document;
 mod duties;
+mod entry;
 mod error;
 mod flowcontrol;
 mod grpc;
@@ -76,6 +77,7 @@ mod tokens;
 mod webhooks;
 
 pub use config::Config;
+pub use entry::main;
 pub use server::run;
 
 // What fuzzing feeds.

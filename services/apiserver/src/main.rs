@@ -1,17 +1,5 @@
-//! Entry point of the API server.
+//! The `trireme-apiserver` binary.
 
-use std::process::ExitCode;
-
-use trireme_apiserver::Config;
-
-#[allow(clippy::print_stderr, reason = "flags are read before there are logs")]
-fn main() -> ExitCode {
-    let config = match trireme_service::parse::<Config>() {
-        Ok(config) => config,
-        Err(error) => {
-            eprintln!("apiserver: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    trireme_service::run_main("apiserver", config.process(), |context| trireme_apiserver::run(config, context))
+fn main() -> std::process::ExitCode {
+    trireme_apiserver::main()
 }

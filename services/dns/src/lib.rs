@@ -15,6 +15,7 @@
 //! - What the cluster has no name for within its domain is denied here and asked nowhere else.
 
 mod config;
+mod entry;
 mod error;
 pub mod forward;
 pub mod register;
@@ -24,5 +25,6 @@ pub mod view;
 pub mod zone;
 
 pub use config::Args;
+pub use entry::main;
 pub use error::Error;
 pub use run::run;

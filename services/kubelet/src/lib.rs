@@ -24,6 +24,7 @@ pub mod cgroup;
 pub mod config;
 pub mod cri;
 mod defaults;
+mod entry;
 pub mod error;
 pub mod host;
 pub mod manager;
@@ -39,6 +40,7 @@ pub mod thresholds;
 pub mod volumes;
 
 pub use config::{Config, Flags};
+pub use entry::main;
 pub use error::{Error, Result};
 
 use admission::sysctls::Allowlist;
@@ -67,6 +69,10 @@ const RUNTIME: Duration = Duration::from_secs(30);
 
 /// Runs the kubelet until the process is to end. Pods go on running.
 pub async fn run(context: Context, config: Config) -> Result<()> {
+    // Upstream's default. Lowering the score takes CAP_SYS_RESOURCE.
+    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "-999") {
+        tracing::info!(%error, "failed to protect the kubelet from the OOM killer");
+    }
     let cri = Cri::wait_for(&config.runtime_endpoint, RUNTIME).await?;
     tracing::info!(runtime = cri.identity().name, version = cri.identity().version, "the runtime speaks CRI v1");
     let volumes = VolumeRoot::open(&config.root_dir)?;

@@ -16,11 +16,13 @@
 pub mod agent;
 pub mod cleanup;
 mod config;
+mod entry;
 mod error;
 pub mod plan;
 mod run;
 pub mod system;
 
 pub use config::Args;
+pub use entry::main;
 pub use error::Error;
 pub use run::run;

@@ -17,6 +17,7 @@
 mod choice;
 mod config;
 pub mod conntrack;
+mod entry;
 mod error;
 pub mod nft;
 pub mod plan;
@@ -27,5 +28,6 @@ mod tool;
 pub mod view;
 
 pub use config::Args;
+pub use entry::main;
 pub use error::Error;
 pub use run::run;

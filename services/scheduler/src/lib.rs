@@ -22,6 +22,7 @@ pub mod cache;
 mod config;
 pub mod diagnosis;
 mod driver;
+mod entry;
 mod error;
 pub mod framework;
 pub mod hints;
@@ -34,9 +35,10 @@ pub mod snapshot;
 mod testing;
 
 pub use config::Config;
+pub use entry::main;
 pub use error::Error;
 
-use trireme_client::{Claim, Client, Clock, Tasks, claims, delegation};
+use trireme_client::{Client, Clock, ShardLease, Tasks, claims, delegation};
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
@@ -51,7 +53,7 @@ pub async fn run(context: Context, config: Config) -> Result<(), Error> {
 
     let host_name = trireme_service::hostname()?;
     let settings = claims::Settings::single("trireme-scheduler-0", host_name.clone()).duration(config.claim_duration);
-    let claim = Claim::start(&client, settings, &tasks);
+    let claim = ShardLease::start(&client, settings, &tasks);
     driver::Scheduler::start(driver::Parts {
         client: client.clone(),
         claim,

@@ -30,6 +30,7 @@
 mod api;
 mod config;
 mod data_dir;
+mod entry;
 mod error;
 mod lease;
 mod metrics_task;
@@ -40,5 +41,6 @@ mod serve;
 mod trace;
 
 pub use config::Config;
+pub use entry::main;
 pub use error::{Error, Result};
 pub use serve::run;

@@ -1,17 +1,5 @@
-//! The store as a process.
-use std::process::ExitCode;
+//! The `trireme-store` binary.
 
-use trireme_store::Config;
-
-fn main() -> ExitCode {
-    let config: Config = match trireme_service::parse() {
-        Ok(config) => config,
-        Err(error) => {
-            use std::io::Write as _;
-            let _ = writeln!(std::io::stderr(), "store: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    let harness = trireme_service::Harness::new("store", config.common.clone()).instance(config.name.clone());
-    harness.run(|context| async move { Ok(trireme_store::run(config, context).await?) })
+fn main() -> std::process::ExitCode {
+    trireme_store::main()
 }

@@ -1,0 +1,16 @@
+//! The entry point, shared by this crate's binary and the `trireme` multi-call binary.
+
+use std::process::ExitCode;
+
+use trireme_service::{Harness, complain};
+
+use crate::Config;
+
+/// Parses the command line and runs the service as this process.
+pub fn main() -> ExitCode {
+    let config: Config = match trireme_service::parse() {
+        Ok(config) => config,
+        Err(error) => return complain("apiserver", &error.into()),
+    };
+    Harness::new("apiserver", config.process()).run(|context| crate::run(config, context))
+}

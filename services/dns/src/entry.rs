@@ -1,0 +1,21 @@
+//! The entry point, shared by this crate's binary and the `trireme` multi-call binary.
+
+use std::process::ExitCode;
+
+use trireme_service::{Harness, complain};
+
+use crate::Args;
+
+/// Parses the command line and runs the service as this process.
+pub fn main() -> ExitCode {
+    let args: Args = match trireme_service::parse() {
+        Ok(args) => args,
+        Err(error) => return complain("dns", &error.into()),
+    };
+    let host = match args.zone().and_then(|_| args.host()) {
+        Ok(host) => host,
+        Err(error) => return complain("dns", &error.into()),
+    };
+    let harness = Harness::new("dns", args.common().clone()).instance(host);
+    harness.run(|context| crate::run(args, context))
+}

@@ -1,0 +1,21 @@
+//! The entry point, shared by this crate's binary and the `trireme` multi-call binary.
+
+use std::process::ExitCode;
+
+use trireme_service::{Harness, complain};
+
+use crate::{Config, Flags};
+
+/// Parses the command line and runs the service as this process.
+pub fn main() -> ExitCode {
+    let flags: Flags = match trireme_service::parse() {
+        Ok(flags) => flags,
+        Err(error) => return complain("kubelet", &error.into()),
+    };
+    let config = match Config::resolve(&flags) {
+        Ok(config) => config,
+        Err(error) => return complain("kubelet", &error.into()),
+    };
+    let harness = Harness::new("kubelet", flags.common).instance(config.node_name.clone());
+    harness.run(|context| async move { Ok(crate::run(context, config).await?) })
+}

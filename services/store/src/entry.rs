@@ -1,0 +1,17 @@
+//! The entry point, shared by this crate's binary and the `trireme` multi-call binary.
+
+use std::process::ExitCode;
+
+use trireme_service::{Harness, complain};
+
+use crate::Config;
+
+/// Parses the command line and runs the service as this process.
+pub fn main() -> ExitCode {
+    let config: Config = match trireme_service::parse() {
+        Ok(config) => config,
+        Err(error) => return complain("store", &error.into()),
+    };
+    let harness = Harness::new("store", config.common.clone()).instance(config.name.clone());
+    harness.run(|context| async move { Ok(crate::run(config, context).await?) })
+}
