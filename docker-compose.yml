@@ -1,4 +1,4 @@
-# The full stack: `docker compose up`, then Jaeger at http://localhost:16686. docs/compose.md tells the rest.
+# The full stack: `docker compose up`, then Jaeger at http://localhost:16686. See docs/compose.md.
 
 name: trireme
 
@@ -18,7 +18,7 @@ x-health: &health
   retries: 6
   start_period: 60s
 
-# Docker hands its proxies to every container. These ask nobody outside, and BusyBox' wget takes no flag against them.
+# Docker passes its proxy settings to every container, and BusyBox's wget has no flag to ignore them in a health check.
 x-direct: &direct
   http_proxy: ""
   HTTP_PROXY: ""
@@ -29,7 +29,7 @@ x-store: &store
   depends_on:
     pki:
       condition: service_completed_successfully
-  # Each is told who it is by its hostname.
+  # A member's name is its hostname.
   entrypoint: [sh, -c]
   command:
     - >-
@@ -38,6 +38,7 @@ x-store: &store
       --data-dir=/var/lib/trireme/store
       --initial-cluster=store-1=https://store-1:2380,store-2=https://store-2:2380,store-3=https://store-3:2380
       --initial-cluster-token=trireme
+      --quota-backend-bytes=${TRIREME_STORE_QUOTA:-1073741824}
       --listen-client-urls=https://0.0.0.0:2379
       --advertise-client-urls=https://$$HOSTNAME:2379
       --listen-peer-urls=https://0.0.0.0:2380
@@ -60,10 +61,11 @@ x-store: &store
   deploy:
     resources:
       limits:
-        memory: 1g
+        # The data is held in memory, and a member needs up to three times its quota.
+        memory: ${TRIREME_STORE_MEMORY:-4g}
 
 services:
-  # Makes what is missing of keys and certificates, and gives each service its own.
+  # Generates missing keys and certificates, and copies each service's into its own volume.
   pki:
     <<: *service
     image: trireme.local/pki:0.1.0
@@ -91,6 +93,7 @@ services:
       - pki-controllers:/shares/controllers
       - pki-dns:/shares/dns
       - pki-node:/shares/node
+      - pki-cli:/shares/cli
 
   store-1:
     <<: *store
@@ -135,11 +138,8 @@ services:
     image: trireme.local/apiserver:0.1.0
     build:
       target: apiserver
-    depends_on:
-      store-1: &healthy
-        condition: service_healthy
-      store-2: *healthy
-      store-3: *healthy
+    # Started, not healthy: any two members are enough, and the API server waits for them itself.
+    depends_on: [store-1, store-2, store-3]
     command:
       - --etcd-servers=https://store-1:2379,https://store-2:2379,https://store-3:2379
       - --etcd-cafile=/pki/store-ca.crt
@@ -181,7 +181,7 @@ services:
         limits:
           memory: 1g
 
-  # One address for all API servers.
+  # One address for all API servers, and the way from the host to the published node ports.
   balancer:
     image: haproxy:3.2.26-alpine
     environment: *direct
@@ -191,13 +191,14 @@ services:
     security_opt: ["no-new-privileges:true"]
     # The image's own asks it to wait for its clients, whose watches do not end.
     stop_signal: SIGTERM
-    configs:
-      - source: balancer
-        target: /usr/local/etc/haproxy/haproxy.cfg
+    # `z` relabels the file for SELinux, which `configs` does not.
+    volumes: ["./images/balancer/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro,z"]
     ports:
       - "127.0.0.1:${TRIREME_API_PORT:-6443}:6443"
+      - "127.0.0.1:${TRIREME_NODE_PORTS:-30080-30089}:30080-30089"
     depends_on:
-      apiserver: *healthy
+      apiserver: &healthy
+        condition: service_healthy
     healthcheck:
       <<: *health
       test: [CMD, wget, -qO, /dev/null, "http://127.0.0.1:8404/healthz"]
@@ -283,6 +284,7 @@ services:
     pull_policy: never
     restart: unless-stopped
     privileged: true
+    userns_mode: host
     cgroup: private
     init: true
     environment: *environment
@@ -291,13 +293,18 @@ services:
     command:
       - --pool=${TRIREME_NETWORK:-10.87}.255.0/27
       - --resources-endpoint=https://balancer:6444
+      - --registry-hosts=/etc/containerd/certs.d
       - --set=network.cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
       - --set=proxy.cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
+      # The balancer reaches node ports at the address that Docker assigned.
+      - --set=proxy.nodeport-addresses=${TRIREME_NETWORK:-10.87}.0.0/17,${TRIREME_NETWORK:-10.87}.255.0/27
     tmpfs: [/run, /tmp]
     volumes:
       - nodes:/var/lib/trireme
       - pki-node:/pki:ro
       - /lib/modules:/lib/modules:ro
+      - ${TRIREME_REGISTRY_HOSTS:-./images/node/certs.d}:/etc/containerd/certs.d:ro
+      - ${TRIREME_CA_CERTIFICATES:-./images/node/ca-certificates}:/usr/local/share/ca-certificates:ro
     # At most 10 s for each: services, containers that are asked to end, containerd; and 20 s to take the Pods' networks away.
     stop_grace_period: 50s
     healthcheck:
@@ -311,16 +318,15 @@ services:
   # Every service's traces, kept for two days: http://localhost:16686
   jaeger:
     image: jaegertracing/jaeger:2.13.0
-    environment: *direct
+    environment:
+      <<: *direct
+      GOMEMLIMIT: 750MiB
     restart: unless-stopped
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     command: [--config=/etc/jaeger.yaml]
-    configs:
-      - source: jaeger
-        target: /etc/jaeger.yaml
-    volumes: ["traces:/tmp"]
+    volumes: ["traces:/tmp", "./images/jaeger/config.yaml:/etc/jaeger.yaml:ro,z"]
     ports:
       - "127.0.0.1:${TRIREME_JAEGER_PORT:-16686}:16686"
     healthcheck:
@@ -331,16 +337,34 @@ services:
         limits:
           memory: 1g
 
-configs:
-  balancer:
-    file: images/balancer/haproxy.cfg
-  jaeger:
-    file: images/jaeger/config.yaml
+  # kubectl and trireme as the administrator: docker compose run --rm cli kubectl get pods
+  cli:
+    <<: *service
+    image: trireme.local/cli:0.1.0
+    build:
+      target: cli
+    restart: "no"
+    # Reads the checkout without relabelling it for SELinux.
+    security_opt: ["no-new-privileges:true", "label:disable"]
+    environment:
+      HOME: /tmp
+      KUBECONFIG: /pki/cli.kubeconfig
+      TRIREME_JAEGER: http://jaeger:16686
+      NO_PROXY: balancer,jaeger
+      no_proxy: balancer,jaeger
+    tmpfs: [/tmp]
+    volumes: ["pki-cli:/pki:ro", ".:/workspace:ro"]
+    working_dir: /workspace
+    # `up` builds the image but starts no container.
+    deploy:
+      replicas: 0
 
 # Nodes have the addresses of x.x.255.0/27, whichever container they live in, and Pods those of x.x.128.0/18, for which their nodes
 # answer: so API servers reach them without a route. Docker gives out the lower half.
 networks:
   default:
+    driver_opts:
+      com.docker.network.driver.mtu: ${TRIREME_MTU:-1500}
     ipam:
       config:
         - subnet: ${TRIREME_NETWORK:-10.87}.0.0/16
@@ -363,3 +387,4 @@ volumes:
   pki-controllers:
   pki-dns:
   pki-node:
+  pki-cli:

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! trireme up       every service as its own process, a kubeconfig, the examples
+//! trireme status   the health of its processes and nodes
 //! trireme down     stops them; the next `up` finds everything as it was
 //! trireme node     one node in the foreground, for a container of its own
 //! trireme pki      the keys and certificates alone
@@ -18,24 +19,31 @@
 )]
 
 mod access;
+mod admin;
 mod bus;
 mod cgroup;
+mod completions;
 mod cri;
 mod down;
 mod faults;
 mod host;
 mod images;
 mod lock;
+mod manifests;
+mod multicall;
 mod node;
 mod pki;
 mod plugins;
 mod process;
 mod program;
 mod ready;
+mod relay;
+mod request;
 mod setting;
 mod shell;
 mod stages;
 mod state;
+mod status;
 mod terminal;
 mod trace;
 mod up;
@@ -55,27 +63,47 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Starts what is not running yet; running it twice is harmless.
+    /// Starts a cluster on this host, or the processes of it that are not running.
     Up(up::Options),
-    /// Stops every process of an instance and takes its network and mounts away; data stays.
+    /// Shows the health of a cluster's processes and nodes.
+    Status(status::Options),
+    /// Stops a cluster and removes its networks and mounts. Its data is preserved.
     Down(down::Options),
     /// Runs one node in the foreground: a container that is a machine of its own.
     Node(node::Options),
     /// Makes the keys and certificates of a cluster.
     Pki(pki::Options),
-    /// Tells which component holds an object up, and what shows it.
+    /// Manage container images without a registry.
+    #[command(subcommand)]
+    Image(images::command::Command),
+    /// Explains which component is blocking an object, with evidence.
     Why(why::Options),
-    /// Shows the newest apply of an object: who did what, in which order, and how long it took.
+    /// Shows the distributed trace of an object's latest change.
     Trace(trace::Options),
-    /// Makes `why` and `trace` commands of kubectl.
+    /// Installs `why` and `trace` as kubectl plugins.
     Plugins(plugins::Options),
+    /// Prints a shell completion script.
+    Completions(completions::Options),
+    /// Relays the host's loopback services to nodes and Pods; started by `up`.
+    #[command(hide = true)]
+    Relay(relay::Options),
 }
 
 fn main() -> ExitCode {
+    if let Some(service) = multicall::invoked() {
+        return service();
+    }
     let result = match Cli::parse_from(plugins::arguments(std::env::args_os())).command {
         Command::Up(options) => up::run(&options),
+        Command::Status(options) => match status::run(&options) {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
+        Command::Completions(options) => completions::run(&options, &<Cli as clap::CommandFactory>::command()),
+        Command::Relay(options) => relay::run(&options),
         Command::Down(options) => down::run(&options),
         Command::Node(options) => node::run(&options),
+        Command::Image(command) => images::command::run(&command),
         Command::Pki(options) => pki::run(&options),
         Command::Why(options) => why::run(&options),
         Command::Trace(options) => trace::run(&options),

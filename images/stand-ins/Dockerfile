@@ -1,5 +1,5 @@
-# What stands in for the third-party images of docker-compose.yml where no registry is reached: the same programs from Debian
-# and from Go modules, started in the same way. `cargo xtask images --compose` gives them the names that the file uses.
+# Stand-ins for the third-party images of docker-compose.yml and the Dockerfile, for machines without a registry: the same
+# programs from Debian packages and Go modules. xtask tags them with the official names.
 
 FROM debian:bookworm-slim AS base
 RUN apt-get update -qq \
@@ -18,3 +18,21 @@ ENV JAEGER_LISTEN_HOST=0.0.0.0
 COPY bin/jaeger /cmd/jaeger/jaeger-linux
 USER 10001
 ENTRYPOINT ["/cmd/jaeger/jaeger-linux"]
+
+FROM scratch AS kubectl
+COPY bin/kubectl /bin/
+
+# The base images of the compile stages. The build context is this machine's toolchain, with its CA bundle for downloads.
+FROM debian:bookworm-slim AS toolchain
+RUN apt-get update -qq \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends gcc libc6-dev \
+    && rm -rf /var/lib/apt/lists/*
+COPY ca-certificates.crt /etc/ssl/certs/
+
+FROM toolchain AS golang
+COPY toolchain /usr/local/go
+ENV GOPATH=/go GOTOOLCHAIN=local PATH=/usr/local/go/bin:$PATH
+
+FROM toolchain AS rust
+COPY toolchain /usr/local/rust
+ENV CARGO_HOME=/usr/local/cargo PATH=/usr/local/rust/bin:$PATH

@@ -6,7 +6,10 @@ use anyhow::Context as _;
 use serde_json::Value;
 use trireme_testkit::poll::{self, PATIENCE};
 
-use crate::{jaeger, stack::Stack};
+use crate::{
+    jaeger,
+    stack::{NODES, Stack},
+};
 
 /// The uids of a list's objects.
 fn uids(objects: &[Value]) -> BTreeSet<String> {
@@ -25,6 +28,11 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     let traced = poll::until("an apply in Jaeger", PATIENCE, jaeger::newest)?;
     stack.compose(&["down"])?;
     assert_eq!(stack.compose(&["ps", "--all", "--quiet"])?, "");
+
+    // Two of the three store members are enough to start.
+    let broken = concat!("--file=", env!("CARGO_MANIFEST_DIR"), "/compose/broken-member.yaml");
+    stack.compose(&[broken, "up", "--detach", "--no-build", &format!("--scale=node={NODES}")])?;
+    stack.kubectl("create configmap quorum --namespace life")?.ok()?;
 
     let stack = Stack::up()?;
     stack.rolled_out("life")?;

@@ -101,7 +101,11 @@ impl Stack {
 /// `docker ARGUMENTS`: what it printed.
 pub(crate) fn docker(arguments: &[&str]) -> anyhow::Result<String> {
     let program = std::env::var_os("DOCKER").unwrap_or_else(|| "docker".into());
-    let output = Command::new(program).args(arguments).output().context("docker")?;
+    let registries = crate::registry::files()?;
+    let mut docker = Command::new(program);
+    docker.env("TRIREME_CA_CERTIFICATES", registries.join("ca-certificates"));
+    docker.env("TRIREME_REGISTRY_HOSTS", registries.join("certs.d"));
+    let output = docker.args(arguments).output().context("docker")?;
     if !output.status.success() {
         bail!("docker {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
     }

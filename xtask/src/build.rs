@@ -36,9 +36,6 @@ pub(crate) fn everything() -> anyhow::Result<()> {
 
 /// Builds every service and the `trireme` command (the workspace's default members).
 pub(crate) fn services(profile: Profile) -> anyhow::Result<()> {
-    // The API server's build asks cargo where its texts for `kubectl explain` lie, and is told only where the dependencies of
-    // tests are there too. Without them it says so, and everything else works.
-    let _incomplete = run(cargo().args(["fetch", "--locked", "--target", "host-tuple"]));
     let mut command = cargo();
     command.args(["build", "--locked"]);
     if profile == Profile::Release {

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 
 use crate::{
     build::{self, Profile},
-    host, images,
+    host,
     run::{cargo, command, run as execute},
     setup::{self, requirements},
 };

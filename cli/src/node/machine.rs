@@ -118,8 +118,9 @@ mod tests {
 
     /// Needs root, as all that has to do with nodes does.
     #[test]
+    #[ignore = "needs root and a cgroup v2 mount"]
     fn the_cgroups_of_pods_can_be_limited() {
-        let Some(unified) = unified() else { return };
+        let unified = unified().expect("cgroup v2 is not mounted");
         // One that is there on a machine whose other controllers are those of v1.
         let _lacking = fs::write(unified.join("cgroup.subtree_control"), "+hugetlb");
         let root = unified.join(format!("trireme-room-{}", std::process::id()));

@@ -4,6 +4,7 @@
 //! `trireme up` starts the same processes itself, apart from each other; [`Parts`] says for both what they are started with.
 
 mod containerd;
+pub(crate) mod features;
 mod kept;
 mod machine;
 mod parts;
@@ -22,13 +23,12 @@ use trireme_pki::Pair;
 use self::kept::Kept;
 pub(crate) use self::{
     containerd::Containerd,
-    parts::{CNI_PLUGINS, Parts, Ports, network_flags, proxy_flags},
+    parts::{Parts, Ports, network_flags, proxy_flags},
     pool::Pool,
 };
 use crate::{
-    cri, images,
+    cri, images, multicall,
     process::POLL,
-    program,
     setting::{self, Setting},
     terminal,
 };
@@ -56,7 +56,7 @@ pub(crate) struct Options {
     /// The API server's gRPC door, such as `https://api:6444`; without it, the kubeconfigs' server.
     #[arg(long)]
     resources_endpoint: Option<String>,
-    /// The folder of image archives to import; by default `images` beside the programs' folder.
+    /// Directory of image archives (*.tar) to import, in addition to the built-in images.
     #[arg(long)]
     images: Option<PathBuf>,
     #[command(flatten)]
@@ -74,7 +74,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     machine::take_address(address)?;
     terminal::line(format_args!("this is {name} at {address}"))?;
     let parts = parts(options, &name, address)?;
-    let archives = images::archives(&options.images.clone().unwrap_or_else(|| images::beside(&parts.programs)))?;
+    let archives = images::archives(options.images.as_deref())?;
     let mut processes = [parts.containerd()?, parts.network(), parts.kubelet(), parts.proxy()];
     setting::apply(&options.set, &mut processes)?;
     let [containerd, others @ ..] = processes;
@@ -84,7 +84,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         let containerd = Kept::start(containerd);
         let serve = async {
             serves(&parts.socket).await?;
-            images::import(&parts.socket, &archives)
+            images::import(&parts.socket, &archives)?;
+            images::pool::serve(images::Loaded::under(&options.dir), &parts.folder, &parts.socket)
         };
         let mut started = Vec::new();
         tokio::select! {
@@ -126,12 +127,13 @@ fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Par
         address,
         folder,
         socket: SOCKET.into(),
-        programs: program::folder()?,
+        programs: multicall::link(&options.dir.join(name))?,
         instance: String::new(),
         cgroup: "/trireme".to_owned(),
         pages: Ipv4Addr::UNSPECIFIED,
         ports: Ports { stream: 10_011, kubelet: 10_250, kubelet_pages: 10_248, proxy: 10_256, network: 10_261 },
         containerd: options.containerd.clone(),
+        apparmor: false,
         common: Vec::new(),
         kubelet_client,
         proxy_client: client("proxy"),

@@ -70,6 +70,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         fs::write(&file, text).with_context(|| file.display().to_string())?;
     }
     if let Some(shares) = &options.shares {
+        admin(&pki, &options.server)?.write(&options.dir.join("cli.kubeconfig"))?;
         shares::copy(&options.dir, shares, options.store_members.iter().map(|member| split(member).0))?;
     }
     terminal::line(format_args!("keys and certificates are in {}", options.dir.display()))

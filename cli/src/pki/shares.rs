@@ -26,6 +26,7 @@ const SHARES: &[(&str, &[&str])] = &[
     ("scheduler", &["ca.crt", "scheduler.*"]),
     ("dns", &["ca.crt", "dns.*"]),
     ("node", &["ca.crt", "kubelet-*", "proxy.*"]),
+    ("cli", &["cli.kubeconfig"]),
 ];
 
 /// Brings the folders below `shares` up to date; that of a store member has its name. A file that is read meanwhile is the
@@ -96,6 +97,7 @@ mod tests {
             for secret in ["store-ca.key", "front-proxy-ca.key", "admin.kubeconfig"] {
                 assert!(!has(service, secret), "{service} has {secret}");
             }
+            assert_eq!(has(service, "cli.kubeconfig"), service == "cli", "the admin credentials of {service}");
             assert_eq!(has(service, "ca.key"), service == "controllers", "ca.key of {service}");
         }
         for (service, name) in [

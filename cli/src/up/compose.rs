@@ -13,8 +13,8 @@ use super::{
 use crate::state::{Instance, State};
 
 const FILE: &str = include_str!("../../../docker-compose.yml");
-/// Flags that say where something is, which is another place in a container.
-const PLACES: [&str; 19] = [
+/// Flags that differ in a container: addresses, paths and memory limits.
+const PLACES: [&str; 20] = [
     "--advertise-address",
     "--advertise-client-urls",
     "--bind-address",
@@ -31,6 +31,7 @@ const PLACES: [&str; 19] = [
     "--listen-peer-urls",
     "--nats-url",
     "--port",
+    "--quota-backend-bytes",
     "--resources-endpoint",
     "--resources-port",
     "--secure-port",
@@ -73,6 +74,7 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         instance: &instance,
         ports: &ports,
         pki: &pki,
+        store: &super::StoreIdentity::open(&state, &instance)?,
         programs: PathBuf::new(),
         otlp: None,
         containerd: &options.containerd,

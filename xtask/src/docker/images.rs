@@ -15,12 +15,18 @@ use crate::{
 
 /// The Debian image that all others begin with.
 const BASE: &str = "debian:bookworm-slim";
+pub(super) const STAND_IN_FILE: &str = "images/stand-ins/Dockerfile";
 /// The repositories of third-party images, and the targets of `images/stand-ins/Dockerfile` that stand in for them.
 const STAND_INS: &[(&str, &str)] = &[("haproxy", "haproxy"), ("jaegertracing/jaeger", "jaeger"), ("nats", "nats")];
 
 /// Makes them in an engine of our own.
 pub(crate) fn make(engine: &Engine) -> anyhow::Result<()> {
-    all(&|| engine.docker())?;
+    let docker = || engine.docker();
+    all(&docker)?;
+    for target in ["registry", "nginx"] {
+        let (image, context) = (format!("trireme.test/{target}:1"), paths::root().join("tests/compose"));
+        build_quietly(&docker, "tests/compose/Dockerfile", target, &image, &context)?;
+    }
     // What the names meant before. A user's engine has dangling images of others too: it is left to him.
     output(engine.docker().args(["image", "prune", "--force"])).map(drop)
 }
@@ -37,6 +43,7 @@ fn all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     let context = paths::target().join("compose");
     stage(&context)?;
     base(docker)?;
+    build_quietly(docker, STAND_IN_FILE, "kubectl", &dockerfile_base("kubectl")?, &context)?;
     let file = paths::root().join("docker-compose.yml");
     let config = output(docker().args(["compose", "--file"]).arg(&file).args(["config", "--format=json"]))?;
     let config: Value = serde_json::from_str(&config).context("docker compose config")?;
@@ -51,15 +58,40 @@ fn all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
         let mut sharing = services.values().filter(|other| other["image"] == image);
         let (dockerfile, target) = match sharing.find_map(|one| one["build"]["target"].as_str()) {
             Some(target) => ("Dockerfile", target),
-            None => ("images/stand-ins/Dockerfile", stand_in(image)?),
+            None => (STAND_IN_FILE, stand_in(image)?),
         };
-        println!("images: {image}");
-        let mut build = docker();
-        build.env("DOCKER_BUILDKIT", "1").args(["build", "--quiet", "--network=host", "--build-arg=PROGRAMS=prebuilt"]);
-        build.args(["--tag", image, "--target", target, "--file"]).arg(paths::root().join(dockerfile)).arg(&context);
-        output(&mut build)?;
+        build_quietly(docker, dockerfile, target, image, &context)?;
     }
     Ok(())
+}
+
+/// A `docker build` command that still needs its context.
+pub(super) fn build(docker: &dyn Fn() -> Command, dockerfile: &str, target: &str, image: &str) -> Command {
+    println!("images: {image}");
+    let mut build = docker();
+    build.env("DOCKER_BUILDKIT", "1").args(["build", "--network=host", "--tag", image, "--target", target, "--file"]);
+    build.arg(paths::root().join(dockerfile));
+    build
+}
+
+/// Builds an image from prebuilt binaries.
+pub(super) fn build_quietly(
+    docker: &dyn Fn() -> Command,
+    dockerfile: &str,
+    target: &str,
+    image: &str,
+    context: &Path,
+) -> anyhow::Result<()> {
+    output(build(docker, dockerfile, target, image).args(["--quiet", "--build-arg=PROGRAMS=prebuilt"]).arg(context))
+        .map(drop)
+}
+
+/// The full name of one of the Dockerfile's base images, such as `rust`.
+pub(super) fn dockerfile_base(name: &str) -> anyhow::Result<String> {
+    let dockerfile = fs::read_to_string(paths::root().join("Dockerfile"))?;
+    let mut images = dockerfile.lines().filter_map(|line| line.strip_prefix("FROM ")?.split(' ').next());
+    let image = images.find(|image| image.contains(&format!("{name}:")));
+    image.map(str::to_owned).with_context(|| format!("the Dockerfile has no {name} base image"))
 }
 
 fn stand_in(image: &str) -> anyhow::Result<&'static str> {
@@ -68,33 +100,19 @@ fn stand_in(image: &str) -> anyhow::Result<&'static str> {
     found.with_context(|| format!("nothing stands in for {image}: images/stand-ins/Dockerfile"))
 }
 
-/// The context of the builds: the programs that are built, without what debuggers need, and the archives of `cargo xtask images`.
+/// Fills the build context with the binaries that are already built.
 fn stage(context: &Path) -> anyhow::Result<()> {
-    let (bin, images) = (context.join("bin"), context.join("images"));
-    for folder in [&bin, &images] {
-        fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-    }
-    let built = build::TESTED.folder();
-    for entry in fs::read_dir(&built).with_context(|| built.display().to_string())? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if (name == "trireme" || name.starts_with("trireme-")) && !name.contains('.') && entry.file_type()?.is_file() {
-            execute(command("strip").arg("-o").arg(bin.join(&name)).arg(entry.path()))?;
-        }
-    }
-    for tool in [tools::CRICTL, tools::JAEGER] {
-        let to = bin.join(tool.path().file_name().unwrap_or_default());
-        fs::copy(tool.path(), &to).with_context(|| to.display().to_string())?;
-    }
-    for archive in crate::images::run()? {
-        let to = images.join(archive.file_name().unwrap_or_default());
-        fs::copy(&archive, &to).with_context(|| to.display().to_string())?;
-    }
-    Ok(())
+    let bin = context.join("bin");
+    let _absent = fs::remove_dir_all(context);
+    fs::create_dir_all(&bin).with_context(|| bin.display().to_string())?;
+    execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(build::TESTED.folder().join("trireme")))?;
+    let kubectl = output(command("sh").args(["-c", "command -v kubectl"]))?;
+    let tools = tools::CONTAINERD.iter().chain([&tools::CRICTL, &tools::JAEGER]).map(tools::GoProgram::path);
+    execute(command("cp").arg("--preserve=timestamps").args(tools).arg(kubectl.trim()).arg(&bin))
 }
 
 /// Debian itself, as its own packages make it.
-fn base(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
+pub(super) fn base(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     if docker().args(["image", "inspect", BASE]).output()?.status.success() {
         return Ok(());
     }

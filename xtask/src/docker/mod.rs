@@ -3,12 +3,13 @@
 //! [`Engine`] is a Docker Engine of our own, shut off from the machine and gone without a trace when it ends; [`images`]
 //! makes every image that `docker-compose.yml` names.
 
+pub(crate) mod compile;
 mod engine;
 mod images;
 
 pub(crate) use engine::{Engine, Network, program};
 
-use crate::{build, run::run, setup};
+use crate::{build, run::run, setup, tools::Tool};
 
 /// Runs a command beside an engine of its own that has the images.
 pub(crate) fn beside_engine(arguments: &[String]) -> anyhow::Result<()> {
@@ -37,5 +38,6 @@ pub(crate) fn with_images() -> anyhow::Result<Engine> {
 fn prepare() -> anyhow::Result<()> {
     setup::run()?;
     setup::docker()?;
+    Tool::KUBECTL.ensure()?;
     build::services(build::TESTED)
 }

@@ -1,0 +1,135 @@
+//! `trireme image`.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read},
+    os::unix::net::UnixStream,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, ensure};
+
+use super::{Loaded, builtin, docker, pool};
+use crate::{state::State, terminal};
+
+/// The subcommands of `trireme image`.
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// Load local images onto every node, including nodes that start later.
+    ///
+    /// The target is the cluster running in ./.trireme, or else the Docker Compose cluster.
+    Load(Load),
+    /// Write the built-in pause and echo images to a directory as OCI archives.
+    Export {
+        /// The directory, which is created if necessary.
+        directory: PathBuf,
+    },
+}
+
+/// The options of `trireme image load`.
+#[derive(clap::Args)]
+pub(crate) struct Load {
+    /// A local Docker image, a Docker or OCI archive (optionally gzipped), or - for an archive on standard input.
+    #[arg(required = true, value_name = "NAME|FILE")]
+    images: Vec<String>,
+    /// Load into the `trireme up` cluster with this state directory.
+    #[arg(long, value_name = "DIR", group = "target")]
+    state_dir: Option<PathBuf>,
+    /// Load into this Docker Compose project.
+    #[arg(long, value_name = "NAME", group = "target")]
+    compose_project: Option<String>,
+    /// Load into the `trireme node` processes that share this directory.
+    #[arg(long, value_name = "DIR", env = "TRIREME_NODES_DIR", group = "target")]
+    nodes_dir: Option<PathBuf>,
+}
+
+pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
+    match command {
+        Command::Export { directory } => export(directory).with_context(|| directory.display().to_string()),
+        Command::Load(options) => {
+            let target = Target::find(options)?;
+            options
+                .images
+                .iter()
+                .try_for_each(|image| load(image, &target).with_context(|| format!("failed to load {image}")))
+        }
+    }
+}
+
+fn export(directory: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(directory)?;
+    for image in builtin::IMAGES {
+        let path = directory.join(format!("{}.tar", image.name));
+        fs::write(&path, image.archive()?)?;
+        terminal::line(path.display())?;
+    }
+    Ok(())
+}
+
+fn load(image: &str, target: &Target) -> anyhow::Result<()> {
+    // A directory is often named like the image that is built from it.
+    match fs::metadata(image) {
+        _ if image == "-" => target.load(&mut io::stdin()),
+        Ok(file) if !file.is_dir() => target.load(&mut File::open(image)?),
+        _ => docker::save(image, |archive| target.load(archive)),
+    }
+}
+
+/// The cluster that receives the images.
+enum Target {
+    /// A `trireme up` cluster, with the number and containerd socket of each running node.
+    Local(State, Vec<(u8, PathBuf)>),
+    /// Nodes that share this directory.
+    Pool(PathBuf),
+    /// A Compose cluster, reached through this node container.
+    Compose(String),
+}
+
+impl Target {
+    fn find(options: &Load) -> anyhow::Result<Self> {
+        match (&options.state_dir, &options.compose_project, &options.nodes_dir) {
+            (Some(directory), ..) => Self::local(directory),
+            (_, Some(project), _) => docker::node_container(project).map(Self::Compose),
+            (.., Some(directory)) => Ok(Self::Pool(directory.clone())),
+            _ => Self::local(Path::new(".trireme")).or_else(|local| {
+                let project = std::env::var("COMPOSE_PROJECT_NAME").unwrap_or_else(|_| "trireme".to_owned());
+                let container = docker::node_container(&project);
+                container
+                    .map(Self::Compose)
+                    .map_err(|compose| anyhow::anyhow!("no cluster found: {local:#}; {compose:#}"))
+            }),
+        }
+    }
+
+    fn local(directory: &Path) -> anyhow::Result<Self> {
+        let none = || format!("no node is running in {}", directory.display());
+        let state = State::existing(directory).with_context(none)?;
+        let instance = state.instance()?.with_context(none)?;
+        let sockets = instance.nodes.keys().map(|n| (*n, state.run().join(format!("containerd-{n}.sock"))));
+        let running: Vec<_> = sockets.filter(|(_, socket)| UnixStream::connect(socket).is_ok()).collect();
+        ensure!(!running.is_empty(), none());
+        Ok(Self::Local(state, running))
+    }
+
+    fn load(&self, archive: &mut dyn Read) -> anyhow::Result<()> {
+        let (names, nodes) = match self {
+            Self::Compose(container) => return docker::load_through(container, archive),
+            Self::Pool(directory) => Loaded::under(directory).add(archive, || pool::distribute(directory))?,
+            Self::Local(state, nodes) => {
+                let loaded = Loaded::under(state.root());
+                let sync =
+                    |(n, socket): &(u8, PathBuf)| loaded.sync(&state.node(*n), socket).map(|()| format!("node-{n}"));
+                loaded.add(archive, || nodes.iter().map(sync).collect())?
+            }
+        };
+        for name in names.iter().map(|name| terminal::plain(name)) {
+            terminal::line(format_args!("loaded {name} on {}", nodes.join(", ")))?;
+            if name.ends_with(":latest") {
+                eprintln!(
+                    "warning: Pods pull :latest from a registry by default; use another tag, or imagePullPolicy: IfNotPresent"
+                );
+            }
+        }
+        Ok(())
+    }
+}

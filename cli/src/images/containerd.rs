@@ -1,0 +1,28 @@
+//! Importing an archive into containerd.
+
+use std::{
+    io::{self, Read},
+    path::Path,
+    process::Stdio,
+};
+
+use anyhow::{Context as _, ensure};
+
+use crate::program;
+
+/// Imports an uncompressed archive into the namespace that CRI uses. CRI unpacks an image on first use, with the node's own
+/// snapshotter.
+pub(super) fn import(socket: &Path, mut archive: impl Read) -> anyhow::Result<()> {
+    let mut ctr = program::command("ctr");
+    ctr.arg("--address").arg(socket).args(["--namespace=k8s.io", "images", "import", "--no-unpack", "-"]);
+    ctr.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = ctr.spawn().context("failed to run ctr")?;
+    let copied = io::copy(&mut archive, &mut child.stdin.take().context("ctr has no standard input")?);
+    let output = child.wait_with_output()?;
+    match copied {
+        // ctr may stop reading before the archive's padding, or because it failed.
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(error.into()),
+        _ => ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim()),
+    }
+    Ok(())
+}

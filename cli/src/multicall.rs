@@ -1,0 +1,57 @@
+//! Every service is linked into this binary, which runs one when it is invoked as `trireme-SERVICE`.
+
+use std::{
+    env, fs,
+    os::unix::{fs::symlink, process::CommandExt as _},
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Context as _, ensure};
+
+use crate::program;
+
+type Main = fn() -> ExitCode;
+
+const SERVICES: &[(&str, Main)] = &[
+    ("trireme-apiserver", trireme_apiserver::main),
+    ("trireme-controllers", trireme_controllers::main),
+    ("trireme-dns", trireme_dns::main),
+    ("trireme-kubelet", trireme_kubelet::main),
+    ("trireme-network", trireme_network::main),
+    ("trireme-proxy", trireme_proxy::main),
+    ("trireme-scheduler", trireme_scheduler::main),
+    ("trireme-store", trireme_store::main),
+];
+
+/// The entry point of the service that this process was invoked as.
+pub(crate) fn invoked() -> Option<Main> {
+    let invoked = PathBuf::from(env::args_os().next()?);
+    SERVICES.iter().find(|(name, _)| invoked.ends_with(name)).map(|(_, main)| *main)
+}
+
+/// Links each service's name to this binary, in a directory below `root`, and returns that directory. A process that is started
+/// through a link has the service's name in `ps` and `top`.
+pub(crate) fn link(root: &Path) -> anyhow::Result<PathBuf> {
+    let (directory, binary) = (std::path::absolute(root)?.join("libexec"), this_binary()?);
+    fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+    for link in SERVICES.iter().map(|(name, _)| directory.join(name)) {
+        if !fs::read_link(&link).is_ok_and(|target| target == binary) {
+            let _absent = fs::remove_file(&link);
+            symlink(&binary, &link).with_context(|| link.display().to_string())?;
+        }
+    }
+    Ok(directory)
+}
+
+/// Runs a service to completion. It needs no links, so it works when the state directory is gone.
+pub(crate) fn run(service: &str, arguments: &[String]) -> anyhow::Result<()> {
+    let output = program::command(this_binary()?).arg0(service).args(arguments).output();
+    let output = output.with_context(|| format!("failed to run {service}"))?;
+    ensure!(output.status.success(), "{service} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(())
+}
+
+fn this_binary() -> anyhow::Result<PathBuf> {
+    env::current_exe().context("failed to locate the trireme binary")
+}

@@ -1,0 +1,155 @@
+//! Jobs, StatefulSets and disruption budgets.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use anyhow::ensure;
+use kube::{
+    Api, ResourceExt as _,
+    api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams},
+};
+use serde_json::json;
+use trireme_testkit::{Cluster, Options, poll};
+
+use crate::support::{self, LONG};
+
+const APPLICATION: &str = "
+{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {clusterIP: None, selector: {app: db}}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  replicas: 2
+  serviceName: db
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec: {containers: [{name: db, image: 'trireme.local/echo:1'}]}
+---
+{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: db}, spec: {maxUnavailable: 1, selector: {matchLabels: {app: db}}}}
+";
+
+const CLIENT: &str = "
+apiVersion: batch/v1
+kind: Job
+metadata: {name: client}
+spec:
+  completions: 2
+  completionMode: Indexed
+  template:
+    spec:
+      restartPolicy: OnFailure
+      containers: [{name: client, image: 'trireme.local/echo:1', args: [get, 'db-$(JOB_COMPLETION_INDEX).db:8080/']}]
+";
+
+#[test]
+fn a_job_reaches_each_member_of_a_statefulset_and_a_drain_respects_its_budget() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new(""))?;
+    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    cluster.apply(&format!("---{APPLICATION}"))?;
+    kubectl("rollout status statefulset/db --timeout=60s")?;
+    cluster.apply(CLIENT)?;
+    kubectl("wait job/client --for=condition=Complete --timeout=90s")?;
+    let logs = kubectl("logs --selector=job-name=client --tail=-1")?;
+    assert!(logs.contains("pod: db-0") && logs.contains("pod: db-1"), "{logs}");
+
+    kubectl("drain node-1 --pod-selector=apps.kubernetes.io/pod-index=1 --timeout=60s")?;
+    let blocked = kubectl("drain node-1 --pod-selector=apps.kubernetes.io/pod-index=0 --timeout=2s").unwrap_err();
+    assert!(blocked.to_string().contains("would violate the pod's disruption budget"), "{blocked}");
+    Ok(())
+}
+
+const SIMULATED: &str = "
+apiVersion: batch/v1
+kind: Job
+metadata: {name: job}
+spec:
+  completions: 200
+  parallelism: 10
+  template: {spec: {restartPolicy: Never, containers: [{name: c, image: c}]}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: set}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: set}}
+  template: {metadata: {labels: {app: set}}, spec: {nodeName: simulated, containers: [{name: c, image: c}]}}
+";
+
+/// Plays the kubelet, and a garbage collector that deletes each finished Pod at once.
+#[derive(Default)]
+struct SimulatedNode {
+    /// The UIDs of the Job's Pods.
+    completed: BTreeSet<String>,
+    /// The UID that runs under each of the StatefulSet's names.
+    running: BTreeMap<String, String>,
+    stopped: usize,
+}
+
+impl SimulatedNode {
+    async fn sync(&mut self, pods: &Api<DynamicObject>) -> anyhow::Result<()> {
+        for pod in pods.list(&ListParams::default()).await? {
+            let (name, uid) = (pod.name_any(), pod.uid().unwrap());
+            let report = async |status| {
+                pods.patch_status(&name, &PatchParams::default(), &Patch::Merge(json!({"status": status}))).await
+            };
+            let remove = async || pods.delete(&name, &DeleteParams::default().grace_period(0)).await;
+            if name.starts_with("job-") {
+                if self.completed.insert(uid) {
+                    report(json!({"phase": "Succeeded"})).await?;
+                    remove().await?;
+                }
+                continue;
+            }
+            assert_eq!(*self.running.entry(name.clone()).or_insert(uid.clone()), uid, "two Pods run as {name}");
+            if pod.metadata.deletion_timestamp.is_some() {
+                self.running.remove(&name);
+                self.stopped += 1;
+                remove().await?;
+            } else if pod.data["status"]["phase"] == "Pending" {
+                report(json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]})).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn killed_workers_count_each_completion_once_and_never_double_an_ordinal() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new(
+        "--only store,apiserver,controllers --nodes 0 --controllers 2 \
+         --set controllers.claim-duration=3s --set controllers.controllers=job,statefulset,serviceaccount",
+    ))?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("", "v1", "Pod"));
+    let pods = Api::default_namespaced_with(runtime.block_on(support::client(&cluster))?, &resource);
+    cluster.apply(SIMULATED)?;
+
+    let mut node = SimulatedNode::default();
+    for target in [40, 80, 120, 160, 200] {
+        cluster.kubectl(&format!("set image statefulset/set c=c:{target}"))?.ok()?;
+        poll::until("more completions", Duration::from_secs(120), || {
+            runtime.block_on(node.sync(&pods)).unwrap();
+            ensure!(node.completed.len() >= target, "{} of {target}", node.completed.len());
+            Ok(())
+        })?;
+        cluster.kill("controllers")?;
+        cluster.kill("controllers-2")?;
+        cluster.start()?;
+    }
+    let job = poll::until("the Job to complete and the set to roll", LONG, || {
+        runtime.block_on(node.sync(&pods)).unwrap();
+        let job = cluster.kubectl("get job job -o json")?.json()?;
+        ensure!(support::condition(&job, "Complete") == "True" && node.stopped >= 3, "{}", job["status"]);
+        Ok(job)
+    })?;
+    assert_eq!(
+        json!([node.completed.len(), job["status"]["succeeded"], job["status"]["failed"]]),
+        json!([200, 200, null])
+    );
+    Ok(())
+}
