@@ -10,9 +10,10 @@ use crate::golden::document;
 
 /// Every resource of the discovery documents is there with its names, scope, verbs and subresources, and no other.
 #[test]
+#[ignore = "needs TRIREME_GOLDEN"]
 fn the_registry_is_what_discovery_says() {
-    let Some(aggregated) = document("apis.aggregated-v2.json") else { return };
-    let Some(core) = document("api.aggregated-v2.json") else { return };
+    let aggregated = document("apis.aggregated-v2.json");
+    let core = document("api.aggregated-v2.json");
     let mut wanted = BTreeSet::new();
     for group in [&core, &aggregated].iter().flat_map(|d| d["items"].as_array().unwrap()) {
         let name = group["metadata"]["name"].as_str().unwrap_or_default();
@@ -87,8 +88,9 @@ fn texts(list: &Value) -> Vec<&str> {
 
 /// The table of facts says of every published type what the published schema says.
 #[test]
+#[ignore = "needs TRIREME_GOLDEN"]
 fn the_facts_are_what_is_published() {
-    let Some(published) = document("openapi.v2.json") else { return };
+    let published = document("openapi.v2.json");
     let schema = Registry::builtin().schema();
     let (mut types, mut fields) = (0, 0);
     for (name, definition) in published["definitions"].as_object().unwrap() {

@@ -6,8 +6,9 @@ use trireme_machinery::codec::protobuf;
 use trireme_machinery::schema::decode::Strictness;
 
 #[test]
+#[ignore = "needs TRIREME_GOLDEN"]
 fn the_recorded_messages_are_the_recorded_objects() {
-    let Some(golden) = trireme_testkit::golden() else { return };
+    let golden = trireme_testkit::golden().expect("TRIREME_GOLDEN is not set");
     let entries = std::fs::read_dir(golden.join("protobuf")).unwrap();
     let (mut checked, mut wrong) = (0, Vec::new());
     for path in entries.map(|entry| entry.unwrap().path()).filter(|path| path.extension().is_some_and(|e| e == "pb")) {

@@ -14,8 +14,9 @@ fn first_difference(path: &str, want: &Value, got: &Value) -> Option<String> {
 }
 
 #[test]
+#[ignore = "needs TRIREME_GOLDEN"]
 fn documents_are_upstreams() {
-    let Some(folder) = trireme_testkit::golden() else { return };
+    let folder = trireme_testkit::golden().expect("TRIREME_GOLDEN is not set");
     // Not all are recorded.
     let golden = |name: &str| -> Option<Value> {
         let text = std::fs::read(folder.join("documents").join(name)).ok()?;

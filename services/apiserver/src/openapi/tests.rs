@@ -2,11 +2,11 @@ use super::*;
 use crate::cache::Actor;
 use crate::storage::Sealing;
 
-/// A recorded document; None if nothing is recorded here.
-fn golden(name: &str) -> Option<Value> {
-    let path = trireme_testkit::golden()?.join("documents").join(name);
+/// A recorded document.
+fn golden(name: &str) -> Value {
+    let path = trireme_testkit::golden().expect("TRIREME_GOLDEN is not set").join("documents").join(name);
     let text = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    Some(serde_json::from_slice(&text).unwrap())
+    serde_json::from_slice(&text).unwrap()
 }
 
 fn api() -> OpenApi {
@@ -33,10 +33,11 @@ fn facts(value: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "needs TRIREME_GOLDEN"]
 fn schemas_are_upstreams() {
     for (group, version) in group_versions(Registry::builtin()) {
         let key = names::document_key(&group, &version);
-        let Some(want) = golden(&format!("openapi.v3/{}.json", key.replace('/', "."))) else { return };
+        let want = golden(&format!("openapi.v3/{}.json", key.replace('/', ".")));
         let (want, got) = (&want["components"]["schemas"], &v3(&group, &version)["components"]["schemas"]);
         for (name, schema) in want.as_object().unwrap() {
             assert_eq!(facts(&got[name]), facts(schema), "{key}: {name}");
@@ -47,8 +48,9 @@ fn schemas_are_upstreams() {
 
 /// Where we have all of a text, it is Kubernetes'.
 #[test]
+#[ignore = "needs TRIREME_GOLDEN"]
 fn texts_are_upstreams() {
-    let Some(want) = golden("openapi.v3/apis.batch.v1.json") else { return };
+    let want = golden("openapi.v3/apis.batch.v1.json");
     let got = v3("batch", "v1");
     for path in [
         "io.k8s.api.batch.v1.CronJobList/properties/kind",
@@ -66,10 +68,11 @@ fn texts_are_upstreams() {
 }
 
 #[test]
+#[ignore = "needs TRIREME_GOLDEN"]
 fn paths_are_upstreams() {
     for (group, version) in group_versions(Registry::builtin()) {
         let key = names::document_key(&group, &version);
-        let Some(want) = golden(&format!("openapi.v3/{}.json", key.replace('/', "."))) else { return };
+        let want = golden(&format!("openapi.v3/{}.json", key.replace('/', ".")));
         let (want, got) = (&want["paths"], &v3(&group, &version)["paths"]);
         for (path, operations) in want.as_object().unwrap() {
             assert_eq!(facts(&got[path]), facts(operations), "{path}");
@@ -79,10 +82,11 @@ fn paths_are_upstreams() {
 }
 
 #[test]
+#[ignore = "needs TRIREME_GOLDEN"]
 fn documents_of_other_paths_are_upstreams() {
     for root in roots::all(Registry::builtin()) {
         let name = format!("openapi.v3/{}.json", root.key.replace('/', "."));
-        let Some(want) = golden(&name) else { return };
+        let want = golden(&name);
         let got: Value = serde_json::from_slice(&serde_json::to_vec(&v3::other_document(root)).unwrap()).unwrap();
         assert_eq!(got, want, "{name}");
     }
@@ -107,10 +111,11 @@ fn operations_say_what_kubectl_looks_for() {
 }
 
 #[test]
+#[ignore = "needs TRIREME_GOLDEN"]
 fn swagger_is_upstreams() {
     let whole = api().make_whole(Form::Json);
     let got: Value = serde_json::from_slice(&whole.it.kept.bytes()).unwrap();
-    let Some(mut want) = golden("openapi.v2.json") else { return };
+    let mut want = golden("openapi.v2.json");
     // Kubernetes counts these among the kinds of versions that it does not serve, too.
     let served = group_versions(Registry::builtin());
     for name in ["DeleteOptions", "WatchEvent"] {

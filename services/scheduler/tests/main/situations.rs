@@ -1,11 +1,10 @@
 //! What real Kubernetes made of situations (nodes, pods, and what happens to them), and what the core makes of them.
 //!
-//! The situations lie in the golden record (`$TRIREME_GOLDEN`, else `../shared/golden` beside the checkout). Here they are
+//! The situations are in `tests/golden/situations`. Here they are
 //! played without a cluster: cache, queue and algorithm are real, the world around them is a few lines. Those that
 //! need volumes or other controllers are left to the tests of the whole.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,31 +32,14 @@ const ELSEWHERE: [&str; 3] =
 /// How many situations can be played. It only grows.
 const FLOOR: usize = 41;
 
-/// The golden record; without it the test is skipped, unless one was named.
-fn golden() -> Option<PathBuf> {
-    let named = std::env::var_os("TRIREME_GOLDEN").map(PathBuf::from);
-    let beside = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/golden");
-    let folder = named.clone().unwrap_or_else(beside);
-    assert!(folder.is_dir() || named.is_none(), "no golden record at {}", folder.display());
-    folder.is_dir().then_some(folder)
-}
+const SITUATIONS: &[u8] = include_bytes!("../../../../tests/golden/situations/scheduler.jsonl.gz");
 
 #[test]
 fn pods_are_placed_as_kubernetes_places_them() {
-    let Some(golden) = golden() else {
-        println!("skipped: no golden record (set TRIREME_GOLDEN)");
-        return;
-    };
-    let files = std::fs::read_dir(golden.join("situations/cases")).unwrap();
-    let mut paths: Vec<PathBuf> = files.filter_map(|file| Some(file.ok()?.path())).collect();
-    paths.sort();
+    let situations = std::io::read_to_string(flate2::read::GzDecoder::new(SITUATIONS)).unwrap();
     let (mut played, mut wrong) = (0, Vec::new());
-    for path in paths
-        .iter()
-        .filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("scheduler-")))
-    {
-        let text = std::fs::read_to_string(path).unwrap().replace("${ns}", NAMESPACE);
-        let case: Value = serde_json::from_str(&text).unwrap();
+    for line in situations.lines() {
+        let case: Value = serde_json::from_str(&line.replace("${ns}", NAMESPACE)).unwrap();
         if ELSEWHERE.contains(&tree::text(&case, &["id"])) {
             continue;
         }
