@@ -28,6 +28,7 @@ mod store_members;
 mod streams;
 mod support;
 mod trace;
+mod volumes;
 mod why;
 mod why_inputs;
 mod workloads;

@@ -52,6 +52,9 @@ pub struct Flags {
     /// Folder of Pods and their volumes
     #[arg(long, value_name = "DIR", default_value = "/var/lib/kubelet")]
     pub root_dir: PathBuf,
+    /// Directory that holds the volumes of the built-in local-path provisioner; without it they cannot be mounted
+    #[arg(long, value_name = "DIR")]
+    pub local_path_dir: Option<PathBuf>,
     /// Folder of logs of Pods
     #[arg(long, value_name = "DIR")]
     pub pod_log_dir: Option<PathBuf>,
@@ -198,6 +201,8 @@ pub struct Config {
     pub provider_id: Option<String>,
     /// Folder of Pods.
     pub root_dir: PathBuf,
+    /// Directory of local-path volumes.
+    pub local_path_dir: Option<PathBuf>,
     /// Folder of logs.
     pub pod_log_dir: PathBuf,
     /// Folder of links to logs by container; upstream's when the logs are where upstream has them.
@@ -318,6 +323,7 @@ impl Config {
                 .collect::<Result<_>>()?,
             provider_id: flags.provider_id.or(file.provider_id),
             root_dir: flags.root_dir,
+            local_path_dir: flags.local_path_dir,
             container_log_links: (pod_log_dir == default_logs).then(|| PathBuf::from("/var/log/containers")),
             pod_log_dir,
             manifests: flags.pod_manifest_path.or(file.static_pod_path),

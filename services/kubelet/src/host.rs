@@ -9,7 +9,8 @@ use crate::pod::dns::Resolver;
 use crate::pod::fields::Surroundings;
 use crate::pod::images::Puller;
 use crate::pod::report::Reporter;
-use crate::volumes::VolumeRoot;
+use crate::stats::StatsProvider;
+use crate::volumes::{VolumeManager, VolumeRoot};
 use k8s_openapi::api::core::v1::Service;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,6 +30,19 @@ pub struct Machine {
     pub storage: i64,
     /// What Pods may use of these.
     pub allocatable: Allocatable,
+}
+
+impl Machine {
+    /// The values of the downward API for a Pod with these addresses.
+    pub fn surroundings(&self, pod_ips: &[String]) -> Surroundings {
+        Surroundings {
+            node_ips: self.ips.clone(),
+            pod_ips: pod_ips.to_vec(),
+            node_milli_cpu: self.allocatable.milli_cpu,
+            node_memory: self.allocatable.memory,
+            node_storage: self.allocatable.storage,
+        }
+    }
 }
 
 /// What is left for Pods.
@@ -66,6 +80,10 @@ pub struct Host {
     pub api: Api,
     /// Folders of Pods.
     pub volumes: VolumeRoot,
+    /// Sets up and tears down volumes.
+    pub volume_manager: VolumeManager,
+    /// Measures resource usage.
+    pub stats: StatsProvider,
     /// Cgroups of Pods.
     pub cgroups: Cgroups,
     /// Names.
@@ -112,13 +130,7 @@ impl Host {
 
     /// What fields of the downward API are made of.
     pub fn surroundings(&self, pod_ips: &[String]) -> Surroundings {
-        Surroundings {
-            node_ips: self.machine.ips.clone(),
-            pod_ips: pod_ips.to_vec(),
-            node_milli_cpu: self.machine.allocatable.milli_cpu,
-            node_memory: self.machine.allocatable.memory,
-            node_storage: self.machine.allocatable.storage,
-        }
+        self.machine.surroundings(pod_ips)
     }
 }
 

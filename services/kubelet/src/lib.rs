@@ -7,6 +7,8 @@
 //! - A [`pod::worker`] is an actor, one a Pod. It looks at the runtime, plans ([`pod::plan`], pure), acts, looks again and
 //!   makes the status ([`pod::status`], pure). Probes ([`probe`]) are tasks that tell their worker what they find.
 //! - The [`pod::report`]er is an actor that writes statuses, so that no worker waits for the API server.
+//! - The [`volumes`] manager is an actor that sets up, refreshes and tears down volumes; the [`stats`] provider is an
+//!   actor that measures resource usage.
 //! - [`pleg`] tells the manager which Pods changed in the runtime; [`node`] keeps the Node and its Lease;
 //!   [`server`] is the port.
 //!
@@ -19,6 +21,7 @@
 
 pub mod admission;
 pub mod api;
+mod blocking;
 mod bootstrap;
 pub mod cgroup;
 pub mod config;
@@ -36,6 +39,7 @@ pub mod probe;
 mod rotation;
 pub mod server;
 pub mod sources;
+pub mod stats;
 pub mod thresholds;
 pub mod volumes;
 
@@ -62,7 +66,7 @@ use trireme_proto::runtime::v1::CgroupDriver;
 use trireme_service::Context;
 use trireme_service::health::Scope;
 use trireme_service::tasks::OnPanic;
-use volumes::VolumeRoot;
+use volumes::{VolumeManager, VolumeRoot};
 
 /// A runtime that starts together with the kubelet has this long to get there.
 const RUNTIME: Duration = Duration::from_secs(30);
@@ -109,6 +113,17 @@ pub async fn run(context: Context, config: Config) -> Result<()> {
         records.adopt(&images);
     }
     let (objects, events) = (api.objects.clone(), api.events.clone());
+    let (changed, changes) = mpsc::channel(256);
+    let volume_manager = start_volume_manager(&config, &volumes, &machine, &api, changed.clone());
+    let stats = stats::StatsProvider::start(stats::Sources {
+        node_name: config.node_name.clone(),
+        root_dir: volumes.root_dir().to_owned(),
+        pod_log_dir: config.pod_log_dir.clone(),
+        memory_capacity: machine.memory.unsigned_abs(),
+        cri: cri.clone(),
+        cgroups: cgroups.reader(),
+        volumes: volume_manager.clone(),
+    });
     let host = Arc::new(Host {
         puller: Puller::new(cri.clone(), objects, events, config.parallel_pulls, records),
         reporter: Reporter::start(api.pods.clone()),
@@ -118,6 +133,8 @@ pub async fn run(context: Context, config: Config) -> Result<()> {
             resolv_conf: config.resolv_conf.clone(),
         },
         volumes,
+        volume_manager,
+        stats,
         cri: cri.clone(),
         api: api.clone(),
         cgroups,
@@ -134,7 +151,7 @@ pub async fn run(context: Context, config: Config) -> Result<()> {
         context.tasks.spawn_until_shutdown(name, OnPanic::Shutdown, task);
     };
     spawn("runtime status", Box::pin(node::runtime::ask(cri.clone(), runtime_told, network_told, features_told)));
-    let pods = start_pods(&context, &host, client, &tasks, (runtime.clone(), look_told));
+    let pods = start_pods(&context, &host, client, &tasks, (runtime.clone(), look_told), (changed, changes));
     let (listener, port) = server::bind(&host.config)?;
     let (handle, serving) = server::serve(host.clone(), pods, context.health.clone(), listener)?;
     tracing::info!(node = host.config.node_name, port, "serving");
@@ -184,6 +201,24 @@ async fn driver(config: &Config, cri: &Cri) -> Driver {
     of_runtime.or(config.cgroup_driver).unwrap_or(Driver::Cgroupfs)
 }
 
+fn start_volume_manager(
+    config: &Config,
+    root: &VolumeRoot,
+    machine: &host::Machine,
+    api: &Api,
+    changed: mpsc::Sender<pleg::Changed>,
+) -> VolumeManager {
+    VolumeManager::start(volumes::Dependencies {
+        root: root.clone(),
+        local_path_dir: config.local_path_dir.clone(),
+        around: machine.surroundings(&[]),
+        objects: api.objects.clone(),
+        events: api.events.clone(),
+        // If the queue is full, the worker's own retry finds the volume.
+        on_mounted: Arc::new(move |uid| drop(changed.try_send([uid.to_owned()].into()))),
+    })
+}
+
 /// The manager and what feeds it.
 fn start_pods(
     context: &Context,
@@ -191,6 +226,7 @@ fn start_pods(
     client: Option<Client>,
     tasks: &Tasks,
     (runtime, look_told): (watch::Receiver<node::runtime::Condition>, watch::Sender<Option<std::time::Instant>>),
+    (changed, mut changes): (mpsc::Sender<pleg::Changed>, mpsc::Receiver<pleg::Changed>),
 ) -> trireme_service::actor::Address<manager::Manager> {
     let config = &host.config;
     let (pods, births) = manager::start(host.clone(), (client.is_some(), config.manifests.is_some()));
@@ -206,7 +242,6 @@ fn start_pods(
         let follow = sources::file::follow(manifests, config.node_name.clone(), pods.clone(), births);
         spawn("static pods", Box::pin(follow));
     }
-    let (changed, mut changes) = mpsc::channel(64);
     spawn("relist", Box::pin(pleg::relist(host.cri.clone(), changed.clone(), look_told)));
     spawn("container events", Box::pin(pleg::listen(host.cri.clone(), changed, runtime)));
     spawn("log rotation", Box::pin(rotation::keep(host.cri.clone(), config.log_max_bytes, config.log_max_files)));

@@ -281,18 +281,21 @@ impl Manager {
             return;
         }
         let host = self.host.clone();
-        let removed = tokio::task::spawn_blocking(move || {
+        let removed = async move {
             for uid in folders {
-                if let Err(error) = host.volumes.tear_down(&uid) {
-                    tracing::info!(%error, uid, "the folder of a Pod that is gone was not removed");
+                if let Err(error) = host.volume_manager.tear_down(&uid).await {
+                    tracing::info!(%error, uid, "failed to remove the directory of an orphaned Pod");
                 }
             }
-            for path in orphans.into_values().flatten() {
-                if let Err(error) = host.cgroups.remove_at(&path) {
-                    tracing::debug!(%error, "a cgroup was not removed");
+            let remove_cgroups = move || {
+                for path in orphans.into_values().flatten() {
+                    if let Err(error) = host.cgroups.remove_at(&path) {
+                        tracing::debug!(%error, "failed to remove an orphaned cgroup");
+                    }
                 }
-            }
-        });
+            };
+            tokio::task::spawn_blocking(remove_cgroups).await
+        };
         ctx.spawn(removed.into_actor(self).map(|outcome, manager, _| {
             if let Err(error) = outcome {
                 tracing::error!(%error, "what is left of Pods that are gone was not removed");

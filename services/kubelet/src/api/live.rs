@@ -8,7 +8,9 @@ use async_trait::async_trait;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, PodCertificateRequest};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{ConfigMap, Node, ObjectReference, Pod, Secret, ServiceAccount};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Node, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod, Secret, ServiceAccount,
+};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use serde_json::Value;
 use std::sync::{Arc, OnceLock};
@@ -95,6 +97,18 @@ impl Objects for Live {
         let body = serde_json::to_value(&request).map_err(|error| Error::Api(error.to_string()))?;
         let answer = accounts.create_subresource(account, "token", &body).await?;
         serde_json::from_value(answer).map_err(|error| Error::Api(format!("token request: {error}")))
+    }
+
+    async fn claim(&self, namespace: &str, name: &str) -> Result<PersistentVolumeClaim> {
+        Ok(self.client.namespaced(namespace).get(name).await?)
+    }
+
+    async fn persistent_volume(&self, name: &str) -> Result<PersistentVolume> {
+        Ok(self.client.api().get(name).await?)
+    }
+
+    async fn node(&self) -> Result<Node> {
+        Nodes::get(self, &self.node).await
     }
 
     async fn runtime_handler(&self, class: &str) -> Result<String> {

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, PodCertificateRequest};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,6 +30,21 @@ pub trait Objects: Send + Sync {
     async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<Secret>>;
     /// A token of a service account.
     async fn token(&self, namespace: &str, account: &str, spec: TokenRequestSpec) -> Result<TokenRequest>;
+
+    /// A PersistentVolumeClaim, read from the API server.
+    async fn claim(&self, namespace: &str, name: &str) -> Result<PersistentVolumeClaim> {
+        Err(Error::Pod(format!("couldn't get claim {namespace}/{name}, no kubeClient defined")))
+    }
+
+    /// A PersistentVolume, read from the API server.
+    async fn persistent_volume(&self, name: &str) -> Result<PersistentVolume> {
+        Err(Error::Pod(format!("couldn't get volume {name}, no kubeClient defined")))
+    }
+
+    /// This kubelet's Node, read from the API server.
+    async fn node(&self) -> Result<Node> {
+        Err(Error::Pod("couldn't get the node, no kubeClient defined".into()))
+    }
 
     /// What the runtime calls a RuntimeClass. Without an API server all are the runtime's default.
     async fn runtime_handler(&self, class: &str) -> Result<String> {

@@ -5,10 +5,12 @@
 
 mod files;
 mod limit;
+mod usage;
 mod v1;
 mod v2;
 
 pub use limit::memory_limit;
+pub(crate) use usage::{Cpu, Memory, Reader, Usage};
 
 use crate::error::{Error, Result};
 use crate::host::Allocatable;
@@ -26,6 +28,21 @@ pub enum Driver {
     Cgroupfs,
     /// Units of systemd.
     Systemd,
+}
+
+impl Driver {
+    /// Where the cgroup with this cgroupfs path is in the hierarchy. systemd turns `/a/b` into `/a.slice/a-b.slice`.
+    fn actual_path(self, path: &Path) -> PathBuf {
+        if self == Self::Cgroupfs {
+            return path.to_owned();
+        }
+        let (mut actual, mut names) = (PathBuf::from("/"), Vec::new());
+        for name in path.strip_prefix("/").unwrap_or(path) {
+            names.push(name.to_string_lossy().replace('-', "_"));
+            actual.push(format!("{}.slice", names.join("-")));
+        }
+        actual
+    }
 }
 
 /// A hierarchy: one folder tree (v2), or one for each controller (v1).
@@ -81,23 +98,17 @@ impl Cgroups {
 
     /// What the runtime is told.
     pub fn parent_of(&self, pod: &Pod) -> String {
-        let class = qos::class(pod);
-        let uid = view::uid(pod);
-        match self.driver {
-            Driver::Cgroupfs => self.path(class, uid).to_string_lossy().into_owned(),
-            Driver::Systemd => {
-                let mut parts: Vec<String> = self
-                    .class(class)
-                    .components()
-                    .filter_map(|part| match part {
-                        std::path::Component::Normal(part) => Some(part.to_string_lossy().replace('-', "_")),
-                        _ => None,
-                    })
-                    .collect();
-                parts.push(format!("pod{}", uid.replace('-', "_")));
-                format!("{}.slice", parts.join("-"))
-            }
-        }
+        let path = self.driver.actual_path(&self.path(qos::class(pod), view::uid(pod)));
+        let parent = match self.driver {
+            Driver::Cgroupfs => path.as_os_str(),
+            Driver::Systemd => path.file_name().unwrap_or_default(),
+        };
+        parent.to_string_lossy().into_owned()
+    }
+
+    /// A reader of these cgroups' usage.
+    pub(crate) fn reader(&self) -> Reader {
+        Reader { mount: files::MOUNT.into(), unified: files::is_unified(), driver: self.driver, pods: self.pods() }
     }
 
     /// Makes the cgroup of a Pod, or sets its limits anew.

@@ -10,5 +10,4 @@ pub mod runtime;
 mod status;
 
 pub use machine::discover;
-pub(crate) use machine::meminfo;
 pub use register::Registration;

@@ -6,14 +6,16 @@ use super::kill;
 use super::plan::Plan;
 use super::start::{self, Sandbox};
 use super::status::StartFailure;
-use super::sync::{Desired, Life, Next, told_volumes};
+use super::sync::{Desired, Life, Next};
 use super::view::{self, Role, spec};
 use super::{container, dns, env, sandbox};
+use crate::blocking;
 use crate::cri::state::{PodState, Stage};
 use crate::error::{Error, Result};
-use crate::volumes::{self, Volumes};
+use crate::volumes::Volumes;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::jiff::Timestamp;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// That a pause runs is told again after this time.
@@ -42,7 +44,6 @@ impl Life {
         desired: &Desired,
         plan: &Plan,
         state: &mut PodState,
-        volumes: Option<Volumes>,
         next: &mut Next,
     ) -> Result<()> {
         let host = self.host.clone();
@@ -77,16 +78,14 @@ impl Life {
                 prepared
             }
             None => {
-                let volumes = match volumes {
-                    Some(volumes) => volumes,
-                    None => self.set_up_volumes(pod, state.ips()).await?,
-                };
+                // Each container needs only the volumes that it mounts.
+                let volumes = host.volume_manager.available(&desired.pod).await?;
                 let id = plan.sandbox_id.clone().unwrap_or_default();
                 let attempt = state.sandboxes.first().map(|sandbox| sandbox.attempt).unwrap_or_default();
                 (Sandbox { config: self.sandbox_config(pod, attempt)?, ips: state.ips().to_vec(), id }, volumes)
             }
         };
-        self.write_hosts(pod, &sandbox.ips)?;
+        self.write_hosts(&desired.pod, &sandbox.ips).await?;
         let ephemeral = view::ephemeral_containers(pod);
         for index in &plan.start_ephemeral {
             self.start(pod, (Role::Ephemeral, &ephemeral[*index]), &sandbox, state, &volumes, next).await;
@@ -180,29 +179,19 @@ impl Life {
         sandbox::config(pod, attempt, &place)
     }
 
-    /// The sandbox and the volumes of a Pod that has neither. A Pod whose volumes can't be had has no sandbox, so they
-    /// come first; but tokens take the API server a while, and they and what environments are made of are needed only in
-    /// containers: these are asked for meanwhile.
-    async fn prepare(&mut self, desired: &Desired, attempt: u32) -> Result<(Sandbox, Volumes)> {
-        let host = self.host.clone();
-        let (pod, objects) = (&*desired.pod, &*host.api.objects);
+    /// Creates the sandbox once all volumes are ready. The sources of environment variables are fetched meanwhile.
+    async fn prepare(&self, desired: &Desired, attempt: u32) -> Result<(Sandbox, Volumes)> {
+        let (host, pod) = (&self.host, &desired.pod);
         host.cgroups.make(pod)?;
-        let mut credentials = std::mem::take(&mut self.credentials);
         let sandbox = async {
-            volumes::warm(pod, objects).await;
-            told_volumes(&host, pod, &[], None).await?;
-            self.make_sandbox(desired, attempt).await
+            let volumes = host.volume_manager.all(pod).await?;
+            Ok((self.make_sandbox(desired, attempt).await?, volumes))
         };
-        let meanwhile = async {
-            tokio::join!(credentials.fetch(pod, objects), env::warm(pod, objects));
+        let environment = async {
+            env::warm(pod, &*host.api.objects).await;
             Ok(())
         };
-        let outcome = tokio::try_join!(sandbox, meanwhile);
-        self.credentials = credentials;
-        let (sandbox, ()) = outcome?;
-        // Fields that hold the Pod's address are known only now, too.
-        let volumes = self.set_up_volumes(pod, &sandbox.ips).await?;
-        Ok((sandbox, volumes))
+        tokio::try_join!(sandbox, environment).map(|(prepared, ())| prepared)
     }
 
     async fn make_sandbox(&self, desired: &Desired, attempt: u32) -> Result<Sandbox> {
@@ -245,9 +234,14 @@ impl Life {
         Ok(Sandbox { id, config, ips })
     }
 
-    fn write_hosts(&self, pod: &Pod, ips: &[String]) -> Result<()> {
+    async fn write_hosts(&self, pod: &Arc<Pod>, ips: &[String]) -> Result<()> {
         let (hostname, domain) = self.host.resolver.hostname(pod)?;
-        dns::write_hosts(&self.host.volumes.hosts_file(view::uid(pod)), pod, ips, &hostname, &domain)
+        let (root, pod, ips) = (self.host.volumes.clone(), pod.clone(), ips.to_vec());
+        blocking::run(move || {
+            root.make_pod_dirs(view::uid(&pod))?;
+            dns::write_hosts(&root.hosts_file(view::uid(&pod)), &pod, &ips, &hostname, &domain)
+        })
+        .await
     }
 }
 

@@ -82,11 +82,7 @@ pub fn resource(
     let empty = ResourceRequirements::default();
     let resources = container.resources.as_ref().unwrap_or(&empty);
     let (limits, requests) = (resources.limits.as_ref(), resources.requests.as_ref());
-    let divisor = selector.divisor.as_ref().map(|divisor| divisor.0.as_str()).filter(|text| !text.is_empty());
-    let divisor = match divisor {
-        Some(text) => Quantity::parse(text).map_err(|error| Error::Pod(format!("divisor {text}: {error}")))?,
-        None => Quantity::parse("1").map_err(|error| Error::Pod(error.to_string()))?,
-    };
+    let divisor = divisor(selector)?;
     let cpu = |milli: i64| {
         let by = divisor.milli_value().max(1);
         milli.div_euclid(by) + i64::from(milli.rem_euclid(by) != 0)
@@ -116,6 +112,16 @@ pub fn resource(
         }
     };
     Ok(value.to_string())
+}
+
+/// A divisor of 0 means 1: Go clients serialise an unset divisor as `"0"`.
+fn divisor(selector: &ResourceFieldSelector) -> Result<Quantity> {
+    let parse = |text: &str| Quantity::parse(text).map_err(|error| Error::Pod(format!("divisor {text}: {error}")));
+    let given = selector.divisor.as_ref().map(|divisor| divisor.0.as_str()).filter(|text| !text.is_empty());
+    match given.map(parse).transpose()? {
+        Some(divisor) if divisor.milli_value() != 0 => Ok(divisor),
+        _ => parse("1"),
+    }
 }
 
 #[cfg(test)]
@@ -155,6 +161,9 @@ mod tests {
         let around = Surroundings { node_memory: 4096, ..Default::default() };
         for (name, divisor, value) in [
             ("limits.cpu", None, "2"),
+            ("limits.cpu", Some("0"), "2"),
+            ("limits.cpu", Some("0m"), "2"),
+            ("limits.memory", Some("0"), "4096"),
             ("limits.cpu", Some("1m"), "1500"),
             ("limits.memory", Some("1Ki"), "4"),
             ("requests.memory", Some("64"), "2"),

@@ -7,6 +7,7 @@ use super::security::{self, ImageUser};
 use super::status::StartFailure;
 use super::view::{self, Role};
 use super::{env, hooks, kill, leftovers};
+use crate::blocking;
 use crate::cri::state::{ContainerState, PodState, Stage};
 use crate::error::Error;
 use crate::host::Host;
@@ -92,12 +93,16 @@ async fn build(
     let around = host.surroundings(&sandbox.ips);
     let services = host.services().await;
     let env = env::make(pod, container, &around, &*host.api.objects, &services).await?;
-    let mut mounts = host.volumes.mounts(pod, container, volumes, &env)?;
+    let mut mounts = {
+        let root = host.volumes.clone();
+        let (pod, container, volumes, env) = (pod.clone(), container.clone(), volumes.clone(), env.clone());
+        blocking::run(move || root.mounts(&pod, &container, &volumes, &env)).await?
+    };
     let handler = super::sandbox::handler(host, pod).await?;
     security::read_only_below(container, &mut mounts, host.features.borrow().read_only_below.contains(&handler))?;
     let target = (role == Role::Ephemeral).then(|| target_of(pod, container, state)).flatten();
     let image_user = ImageUser::of(Some(image));
-    container::config(
+    let mut config = container::config(
         pod,
         container,
         Parts {
@@ -111,7 +116,11 @@ async fn build(
             node_memory: host.machine.memory,
             target: target.as_deref(),
         },
-    )
+    )?;
+    if let Some(context) = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut()) {
+        context.supplemental_groups.extend(volumes.values().filter_map(|volume| volume.claimed.as_ref()?.gid));
+    }
+    Ok(config)
 }
 
 /// The running container whose processes an ephemeral one is to see.

@@ -4,6 +4,7 @@ use super::report::{Report, Target};
 use super::sync::{Course, Desired, Life, Next};
 use super::view;
 use super::{container, gc, kill, leftovers};
+use crate::blocking;
 use crate::cri::state::PodState;
 use crate::error::{Error, Result};
 use crate::probe::{Results, Watchers};
@@ -30,12 +31,10 @@ impl Life {
             if desired.rejected.is_none() {
                 self.tell(desired, self.status(pod, &state, &Results::default(), true), &state);
             }
-            let (torn, gone) = (host.clone(), pod.clone());
-            blocking(move || {
-                torn.volumes.tear_down(view::uid(&gone))?;
-                torn.cgroups.remove(&gone)
-            })
-            .await?;
+            host.stats.forget_probes(view::uid(pod));
+            host.volume_manager.tear_down(view::uid(pod)).await?;
+            let (node, stopped) = (host.clone(), pod.clone());
+            blocking::run(move || node.cgroups.remove(&stopped)).await?;
             self.course = Course::Stopped;
         }
         if !desired.must_stop() {
@@ -46,7 +45,7 @@ impl Life {
         gc::everything(&host.cri, &state).await?;
         let logs = container::log_directory(&host.config.pod_log_dir, pod);
         let links = host.config.container_log_links.clone();
-        blocking(move || {
+        blocking::run(move || {
             if let Some(links) = links {
                 leftovers::remove(&leftovers::links_into(&links, &logs));
             }
@@ -88,10 +87,4 @@ impl Life {
             }
         }
     }
-}
-
-/// Does what may take long on the disk (whole trees go) where no other Pod waits for it.
-async fn blocking(work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
-    let ended = tokio::task::spawn_blocking(work).await;
-    ended.unwrap_or_else(|error| Err(Error::Pod(format!("what is left of the Pod was not removed: {error}"))))
 }

@@ -16,7 +16,6 @@ use crate::cri::state::{PodState, Stage};
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::probe::{Results, Watchers};
-use crate::volumes::{Credentials, Volumes};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::collections::HashMap;
@@ -96,7 +95,6 @@ pub struct Life {
     pub(super) course: Course,
     pub(super) restarts: Backoffs,
     pub(super) pulls: Pulls,
-    pub(super) credentials: Credentials,
     pub(super) failures: HashMap<String, StartFailure>,
     pub(super) previous: PodStatus,
     pub(super) trace: Trace,
@@ -115,17 +113,17 @@ impl Life {
             known.status.clone().unwrap_or_default()
         };
         let trace = Trace::new(&previous, host.config.trace_window);
+        let watchers = Watchers::observed_by(host.stats.probe_observer());
         Self {
             host,
             desired,
             course: Course::Running,
             restarts: Backoffs::default(),
             pulls: Pulls::default(),
-            credentials: Credentials::default(),
             failures: HashMap::new(),
             previous,
             trace,
-            watchers: Watchers::default(),
+            watchers,
             written: Written::default(),
             stumbles: 0,
             told: HashMap::new(),
@@ -211,27 +209,23 @@ impl Life {
             self.course = Course::Stopping;
             return Ok(Next { after: Some(Duration::ZERO), finished: false });
         }
-        let volumes = self.volumes_only_if_running(pod, &state, &plan).await?;
         if self.has_work(&plan, &state) {
             self.tell(desired, status, &state);
             let span = self.trace.span(pod);
-            let acted = self.act(desired, &plan, &mut state, volumes, &mut next).instrument(span).await;
+            let acted = self.act(desired, &plan, &mut state, &mut next).instrument(span).await;
             state = self.observe(pod).await?;
             self.tell(desired, self.status(pod, &state, results, false), &state);
             self.adjust_watchers(pod, &state, results, false, report_probe);
             gc::old_attempts(&self.host, pod, &state).await?;
             acted?;
         } else {
+            self.host.volume_manager.refresh(pod).await?;
             self.forget_failures(&state);
             self.tell(desired, self.status(pod, &state, results, false), &state);
             self.adjust_watchers(pod, &state, results, false, report_probe);
         }
         if let Some(age) = init_age(pod, &state) {
             next.sooner((age / 4).clamp(SOON.0, SOON.1));
-        }
-        if let Some(due) = self.credentials.next_renewal() {
-            let left = Duration::try_from(due.duration_since(Timestamp::now())).unwrap_or_default();
-            next.sooner(left.max(Duration::from_secs(10)));
         }
         Ok(next)
     }
@@ -320,37 +314,6 @@ impl Life {
         }
         tracing::debug!(pod = view::name(&desired.pod), containers = state.containers.len(), "status reported");
     }
-
-    /// The volumes, brought up to date while the Pod runs; before it runs they are made by [`Life::act`].
-    async fn volumes_only_if_running(&mut self, pod: &Pod, state: &PodState, plan: &Plan) -> Result<Option<Volumes>> {
-        if plan.create_sandbox.is_some() || state.sandboxes.is_empty() {
-            return Ok(None);
-        }
-        match self.set_up_volumes(pod, state.ips()).await {
-            Ok(volumes) => Ok(Some(volumes)),
-            // What stands goes on standing; only what starts needs all of it.
-            Err(error) if plan.start.is_empty() && plan.start_init.is_empty() => {
-                tracing::info!(%error, pod = view::name(pod), "a volume was not brought up to date");
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    pub(super) async fn set_up_volumes(&mut self, pod: &Pod, ips: &[String]) -> Result<Volumes> {
-        told_volumes(&self.host.clone(), pod, ips, Some(&mut self.credentials)).await
-    }
-}
-
-/// Sets up the volumes, and tells what goes wrong. Without `credentials` these are left out.
-pub(super) async fn told_volumes(
-    host: &Host,
-    pod: &Pod,
-    ips: &[String],
-    credentials: Option<&mut Credentials>,
-) -> Result<Volumes> {
-    let outcome = host.volumes.set_up(pod, &host.surroundings(ips), &*host.api.objects, credentials).await;
-    outcome.inspect_err(|error| host.api.events.pod(pod, None, true, "FailedMount", error.to_string()))
 }
 
 /// How long the init container that is waited for has been running, or is over, while that is short: the next one need

@@ -11,7 +11,10 @@ pub(crate) use check::port;
 pub use check::{Check, Failure};
 pub use watcher::{Report, Watchers};
 
+use k8s_openapi::api::core::v1::Pod;
 use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// What is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -45,6 +48,20 @@ pub struct Outcome {
     /// Success, by the probe's thresholds.
     pub success: bool,
 }
+
+/// One run of a probe, before thresholds are applied.
+#[derive(Debug, Clone)]
+pub(crate) struct Observation {
+    pub(crate) pod: Arc<Pod>,
+    pub(crate) container: String,
+    pub(crate) kind: Kind,
+    /// `None` if the probe could not be run.
+    pub(crate) success: Option<bool>,
+    pub(crate) duration: Duration,
+}
+
+/// Called after every run of a probe.
+pub(crate) type Observer = Arc<dyn Fn(Observation) + Send + Sync>;
 
 /// What the probes of a Pod have found so far; no entry: nothing yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

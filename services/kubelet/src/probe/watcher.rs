@@ -1,6 +1,6 @@
 //! The tasks that ask again and again.
 
-use super::{Check, Failure, Kind, Outcome, Results};
+use super::{Check, Failure, Kind, Observation, Observer, Outcome, Results};
 use crate::api::Events;
 use crate::cri::Cri;
 use crate::cri::state::{PodState, Stage};
@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use k8s_openapi::jiff::Timestamp;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// An error is asked again at once, a few times, before it counts.
@@ -23,9 +23,14 @@ pub type Report = Arc<dyn Fn(Outcome) + Send + Sync>;
 #[derive(Default)]
 pub struct Watchers {
     tasks: HashMap<(String, Kind), JoinHandle<()>>,
+    observer: Option<Observer>,
 }
 
 impl Watchers {
+    pub(crate) fn observed_by(observer: Observer) -> Self {
+        Self { tasks: HashMap::new(), observer: Some(observer) }
+    }
+
     /// Starts tasks of containers that run, and ends those of containers that no longer do. While the Pod is being
     /// stopped only readiness is asked.
     pub fn adjust(
@@ -84,6 +89,7 @@ impl Watchers {
                     question: Box::new(question),
                     events: events.clone(),
                     report: report.clone(),
+                    observer: self.observer.clone(),
                 };
                 tokio::spawn(watcher.run())
             });
@@ -146,6 +152,7 @@ struct Watcher {
     question: Box<dyn Question>,
     events: Arc<dyn Events>,
     report: Report,
+    observer: Option<Observer>,
 }
 
 /// Counts equal results in a row.
@@ -185,9 +192,15 @@ impl Watcher {
 
     /// Asks, counts, and reports what has changed; says whether there is no need to ask again.
     async fn look(&self, run: &mut Run, timeout: Duration) -> bool {
+        let started = Instant::now();
+        let success = self.ask(timeout).await;
+        if let Some(observe) = &self.observer {
+            let (pod, container) = (self.pod.clone(), self.container.clone());
+            observe(Observation { pod, container, kind: self.kind, success, duration: started.elapsed() });
+        }
         // An attempt that told nothing counts for nothing, as upstream's prober has it: while the runtime is away nobody
         // knows how a container is, and none may be killed for that.
-        let Some(success) = self.ask(timeout).await else { return false };
+        let Some(success) = success else { return false };
         let threshold = if success { self.probe.success_threshold } else { self.probe.failure_threshold.or(Some(3)) };
         if run.count(success) < threshold.unwrap_or(1).max(1) {
             return false;

@@ -47,6 +47,7 @@ async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>
         question: Box::new(Script(script.clone())),
         events: told.clone(),
         report: Arc::new(move |outcome: Outcome| sink.lock().unwrap().push(outcome.success)),
+        observer: None,
     };
     let mut run = Run::default();
     while !script.lock().unwrap().as_slice().is_empty() {

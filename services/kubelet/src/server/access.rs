@@ -156,6 +156,7 @@ mod tests {
     fn what_a_path_needs() {
         assert_eq!(subresources("/exec/a/b/c"), ["proxy"]);
         assert_eq!(subresources("/stats/summary"), ["stats"]);
+        assert_eq!(subresources("/metrics/resource"), ["metrics"]);
         assert_eq!(subresources("/pods"), ["pods", "proxy"]);
         assert_eq!(subresources("/"), ["proxy"]);
         assert_eq!(verb(&Method::POST), "create");

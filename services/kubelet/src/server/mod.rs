@@ -95,6 +95,7 @@ pub fn serve(
             .route("/pods", web::get().to(pods))
             .route("/pods/", web::get().to(pods))
             .route("/metrics", web::get().to(metrics))
+            .route("/metrics/{name}", web::get().to(named_metrics))
             .route("/debug/spans", web::get().to(page))
             .route("/livez", web::get().to(page))
             .route("/readyz", web::get().to(page))
@@ -161,7 +162,13 @@ async fn page(state: Data, request: HttpRequest) -> HttpResponse {
 }
 
 async fn metrics(state: Data, request: HttpRequest) -> HttpResponse {
-    page(state, request).await
+    admitted!(state, request);
+    stats::kubelet_metrics(&state).await
+}
+
+async fn named_metrics(state: Data, request: HttpRequest, name: web::Path<String>) -> HttpResponse {
+    admitted!(state, request);
+    stats::named_metrics(&state, &name).await
 }
 
 async fn pods(state: Data, request: HttpRequest) -> HttpResponse {
@@ -176,10 +183,7 @@ async fn pods(state: Data, request: HttpRequest) -> HttpResponse {
 
 async fn stats(state: Data, request: HttpRequest) -> HttpResponse {
     admitted!(state, request);
-    match stats::summary(&state.host).await {
-        Ok(summary) => HttpResponse::Ok().json(summary),
-        Err(error) => text(500, error.to_string()),
-    }
+    stats::summary(&state, &request).await
 }
 
 /// Parts of a path.

@@ -4,8 +4,8 @@
 //! folder named after the time, `..data` is a link to it, and what the Pod names are links through `..data`. Whose the
 //! files are and who may read them is settled before the link is turned, so that no reader sees them otherwise.
 
-use super::ownership;
 use super::payload::{File, Payload};
+use super::{nested, ownership};
 use crate::error::{Error, Result};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -26,7 +26,7 @@ pub(super) fn write(target: &Path, payload: &Payload, group: Option<u32>) -> Res
         check(path)?;
     }
     let old = fs::read_link(target.join(DATA)).ok();
-    if old.as_ref().is_some_and(|old| holds(&target.join(old), payload, group)) && links_stand(target, payload) {
+    if old.as_ref().is_some_and(|old| holds(&target.join(old), payload, group)) && links_exist(target, payload) {
         return Ok(false);
     }
     let fresh = OsString::from(k8s_openapi::jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%N").to_string());
@@ -45,19 +45,26 @@ pub(super) fn write(target: &Path, payload: &Payload, group: Option<u32>) -> Res
     for part in &wanted {
         let link = target.join(part);
         let through = Path::new(DATA).join(part);
-        if fs::read_link(&link).ok().as_deref() != Some(through.as_path()) {
-            remove(&link)?;
+        if fs::symlink_metadata(&link).is_err() {
             symlink(&through, &link).map_err(|error| Error::io("link", &link, error))?;
         }
     }
     for entry in fs::read_dir(target).map_err(|error| Error::io("read", target, error))?.flatten() {
         let name = entry.file_name();
-        if name != fresh && name != DATA && !wanted.contains(&name) {
+        // Anything else is the mount point of a nested volume; removing it would detach that mount in the container.
+        let is_ours = entry.path().is_symlink() || name.as_encoded_bytes().starts_with(b"..");
+        if is_ours && name != fresh && name != DATA && !wanted.contains(&name) {
             remove(&entry.path())?;
         }
     }
     ownership::give_to_group(target, group, true)?;
     Ok(true)
+}
+
+/// Whether `target` holds a complete set of files.
+pub(super) fn is_written(target: &Path) -> bool {
+    let Ok(entries) = fs::read_dir(target.join(DATA)) else { return false };
+    entries.flatten().all(|entry| fs::symlink_metadata(target.join(entry.file_name())).is_ok())
 }
 
 /// Paths of a payload come from users: none may lead out of the volume.
@@ -83,8 +90,8 @@ fn first_parts(payload: &Payload) -> BTreeSet<OsString> {
         .collect()
 }
 
-fn links_stand(target: &Path, payload: &Payload) -> bool {
-    first_parts(payload).iter().all(|part| fs::read_link(target.join(part)).is_ok())
+fn links_exist(target: &Path, payload: &Payload) -> bool {
+    first_parts(payload).iter().all(|part| fs::symlink_metadata(target.join(part)).is_ok())
 }
 
 /// Does it hold these files and no others, as they are to be? Upstream's writer looks at their contents only.
@@ -97,6 +104,9 @@ fn holds(dir: &Path, payload: &Payload, group: Option<u32>) -> bool {
             let relative = relative.join(entry.file_name());
             if entry.path().is_dir() {
                 pending.push(relative);
+                continue;
+            }
+            if nested::is_placeholder(&entry.path()) {
                 continue;
             }
             let Some(file) = relative.to_str().and_then(|path| payload.get(path)) else { return false };

@@ -22,7 +22,7 @@ const GONE_AFTER: SignedDuration = SignedDuration::from_mins(10);
 /// The place of a projection: the volume, and the source in it.
 pub(super) type Place = (String, usize);
 
-/// The certificates of one Pod; its worker keeps them.
+/// The certificates of one volume, cached between refreshes.
 #[derive(Debug, Default)]
 pub(super) struct Certificates {
     held: HashMap<Place, Held>,

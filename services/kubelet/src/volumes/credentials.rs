@@ -6,7 +6,7 @@ use crate::api::Objects;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 
-/// The tokens and certificates of one Pod; its worker keeps them.
+/// The tokens and certificates of one volume, cached between refreshes.
 #[derive(Debug, Default)]
 pub struct Credentials {
     pub(super) tokens: Tokens,

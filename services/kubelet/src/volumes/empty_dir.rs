@@ -1,6 +1,6 @@
 //! Folders that live as long as the Pod.
 
-use super::{fs_group, ownership, tmpfs};
+use super::{ownership, tmpfs};
 use crate::error::{Error, Result};
 use crate::pod::fields::Surroundings;
 use crate::pod::resources;
@@ -11,7 +11,7 @@ use trireme_machinery::quantity::Quantity;
 
 /// Makes it stand. What is in one that stands is the Pod's, and so are its modes.
 pub(super) fn set_up(path: &Path, pod: &Pod, source: &EmptyDirVolumeSource, around: &Surroundings) -> Result<()> {
-    let group = fs_group(pod)?;
+    let group = ownership::fs_group(pod)?;
     match source.medium.as_deref().unwrap_or_default() {
         "" => make(path, group),
         "Memory" => {

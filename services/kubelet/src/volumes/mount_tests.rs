@@ -2,7 +2,8 @@ use super::*;
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::Mode;
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
 
 /// A kubelet's folder, and beside it whatever else a node has.
 struct Node {

@@ -1,6 +1,6 @@
 //! From a container's volumeMounts to what the runtime binds.
 
-use super::{Standing, VolumeRoot, Volumes, subpath};
+use super::{Kind, Mounted, VolumeRoot, Volumes, nested, subpath};
 use crate::error::{Error, Result};
 use crate::pod::env::Env;
 use crate::pod::expand::expand;
@@ -10,19 +10,23 @@ use std::path::Path;
 use trireme_proto::runtime::v1 as pb;
 
 impl VolumeRoot {
-    /// The mounts of a container: its volumes, and the Pod's /etc/hosts unless it has its own.
+    /// The mounts of a container: its volumes, and the Pod's /etc/hosts unless it has its own. Blocks.
     pub fn mounts(&self, pod: &Pod, container: &Container, volumes: &Volumes, env: &Env) -> Result<Vec<pb::Mount>> {
         let mut mounts = Vec::new();
+        let mut projected = Vec::new();
         let mut own_hosts = false;
         for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
             own_hosts |= mount.mount_path == "/etc/hosts";
-            let standing = volumes.get(&mount.name).ok_or_else(|| {
+            let volume = volumes.get(&mount.name).ok_or_else(|| {
                 Error::Pod(format!(
                     "cannot find volume \"{}\" to mount into container \"{}\"",
                     mount.name, container.name
                 ))
             })?;
-            mounts.push(self.one_mount(pod, container, index, mount, standing, env)?);
+            if volume.kind == Kind::Projected {
+                projected.push(index);
+            }
+            mounts.push(self.one_mount(pod, container, index, mount, volume, env)?);
         }
         let hosts = self.hosts_file(view::uid(pod));
         if !own_hosts && hosts.exists() {
@@ -32,6 +36,7 @@ impl VolumeRoot {
                 ..Default::default()
             });
         }
+        projected.into_iter().try_for_each(|outer| nested::make_mount_points(&mounts, outer))?;
         Ok(mounts)
     }
 
@@ -46,9 +51,13 @@ impl VolumeRoot {
         container: &Container,
         index: usize,
         mount: &VolumeMount,
-        standing: &Standing,
+        volume: &Mounted,
         env: &Env,
     ) -> Result<pb::Mount> {
+        // The runtime would replace a missing directory with an empty one.
+        if volume.kind == Kind::Persistent && !volume.path.is_dir() {
+            return Err(Error::Pod(format!("volume \"{}\": path {:?} does not exist", mount.name, volume.path)));
+        }
         let sub = match mount.sub_path_expr.as_deref().filter(|expr| !expr.is_empty()) {
             Some(expr) => {
                 let expanded = expand(expr, |name| env.get(name).cloned());
@@ -60,10 +69,10 @@ impl VolumeRoot {
             None => mount.sub_path.clone().unwrap_or_default(),
         };
         let path = if sub.is_empty() {
-            standing.path.clone()
+            volume.path.clone()
         } else {
             let place = self.pod_dir(view::uid(pod)).join("volume-subpaths").join(&mount.name).join(&container.name);
-            subpath::prepare(&standing.path, &sub, &place.join(index.to_string())).map_err(|error| match error {
+            subpath::prepare(&volume.path, &sub, &place.join(index.to_string())).map_err(|error| match error {
                 Error::Pod(_) => error,
                 other => {
                     // What is on the node is none of the user's business.
@@ -88,7 +97,7 @@ impl VolumeRoot {
         Ok(pb::Mount {
             container_path,
             host_path: path.to_string_lossy().into_owned(),
-            readonly: mount.read_only.unwrap_or_default() || standing.read_only,
+            readonly: mount.read_only.unwrap_or_default() || volume.read_only,
             propagation: propagation.into(),
             ..Default::default()
         })

@@ -1,9 +1,42 @@
-//! Whose files they are.
+//! Ownership and modes of volumes: `fsGroup` and `fsGroupChangePolicy`.
 
 use crate::error::{Error, Result};
+use crate::pod::view::spec;
+use k8s_openapi::api::core::v1::Pod;
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::Path;
+
+/// The Pod's `fsGroup`.
+pub(super) fn fs_group(pod: &Pod) -> Result<Option<u32>> {
+    let Some(group) = spec(pod).security_context.as_ref().and_then(|context| context.fs_group) else { return Ok(None) };
+    u32::try_from(group).map(Some).map_err(|_| Error::Pod(format!("fsGroup {group} is out of range")))
+}
+
+/// How a Pod wants its persistent volumes owned.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FsGroup {
+    group: u32,
+    on_root_mismatch: bool,
+}
+
+impl FsGroup {
+    pub(super) fn of(pod: &Pod) -> Result<Option<Self>> {
+        let policy = spec(pod).security_context.as_ref().and_then(|context| context.fs_group_change_policy.as_deref());
+        Ok(fs_group(pod)?.map(|group| Self { group, on_root_mismatch: policy == Some("OnRootMismatch") }))
+    }
+
+    /// Gives the group write access to the whole volume, unless the policy accepts its root as it is.
+    pub(super) fn apply(self, root: &Path) -> Result<()> {
+        const ROOT_MODE: u32 = 0o2770;
+        let meta = fs::metadata(root).map_err(|error| Error::io("stat", root, error))?;
+        if self.on_root_mismatch && meta.gid() == self.group && meta.mode() & ROOT_MODE == ROOT_MODE {
+            return Ok(());
+        }
+        give_to_group(root, Some(self.group), false)
+    }
+}
 
 /// The folder itself may be used by whoever the container runs as. What a group was given of it stays.
 pub(super) fn open_to_all(path: &Path) -> Result<()> {
@@ -20,24 +53,25 @@ pub(super) fn with_group(mode: u32, group: Option<u32>) -> u32 {
     if group.is_some() { mode | 0o440 } else { mode }
 }
 
-/// Gives all below `path` to a group, if there is one, that may then read it, and write it if it is to be written.
+/// Gives the tree at `path` to `group`, if there is one, without following symbolic links. A directory comes after its
+/// contents, so a root with the right group means that the walk was completed.
 pub(super) fn give_to_group(path: &Path, group: Option<u32>, read_only: bool) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
-    let meta = fs::symlink_metadata(path).map_err(|error| Error::io("look at", path, error))?;
-    lchown(path, None, Some(group)).map_err(|error| Error::io("change the group of", path, error))?;
-    if meta.file_type().is_symlink() {
-        return Ok(());
-    }
+    let meta = match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        other => other.map_err(|error| Error::io("stat", path, error))?,
+    };
     let mut mode = with_group(meta.mode(), Some(group)) | if read_only { 0 } else { 0o660 };
     if meta.is_dir() {
         mode |= 0o2000 | 0o110;
-    }
-    fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o7777))
-        .map_err(|error| Error::io("change the mode of", path, error))?;
-    if meta.is_dir() {
         for entry in fs::read_dir(path).map_err(|error| Error::io("read", path, error))?.flatten() {
             give_to_group(&entry.path(), Some(group), read_only)?;
         }
     }
-    Ok(())
+    lchown(path, None, Some(group)).map_err(|error| Error::io("change the group of", path, error))?;
+    if meta.file_type().is_symlink() {
+        return Ok(());
+    }
+    fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o7777))
+        .map_err(|error| Error::io("change the mode of", path, error))
 }

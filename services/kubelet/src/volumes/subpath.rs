@@ -26,7 +26,7 @@ pub(super) fn prepare(volume: &Path, sub: &str, place: &Path) -> Result<PathBuf>
     let opened = open(volume, &parts).map_err(|errno| Error::io("open subPath in", volume, errno.into()))?;
     let stat = nix::sys::stat::fstat(opened.as_fd()).map_err(|errno| Error::io("look at", volume, errno.into()))?;
     if let Some(parent) = place.parent() {
-        super::make_closed(parent)?;
+        super::root::make_closed(parent)?;
     }
     if mounted::is_mount(place)? {
         if is_same(place, &stat) {

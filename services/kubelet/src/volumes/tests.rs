@@ -1,9 +1,14 @@
 use super::*;
+use crate::api::Objects;
+use crate::error::{Error, Result};
+use crate::pod::fields::Surroundings;
 use async_trait::async_trait;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec, TokenRequestStatus};
-use k8s_openapi::api::core::v1::{ConfigMap, EmptyDirVolumeSource, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, EmptyDirVolumeSource, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex};
 
 struct Fake {

@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, HashMap};
 /// Audience and seconds.
 type Key = (String, i64);
 
-/// The tokens of one Pod; its worker keeps them.
+/// The tokens of one volume, cached between refreshes.
 #[derive(Debug, Default)]
 pub(super) struct Tokens {
     held: HashMap<Key, Held>,

@@ -1,0 +1,201 @@
+//! Takes a snapshot: the runtime lists what runs, and cgroups, `/proc` and the disk supply the numbers.
+
+use super::model::{ContainerStats, Filesystem, NodeStats, PodStats, Snapshot};
+use super::{disk, procfs};
+use crate::blocking;
+use crate::cgroup::{Cpu, Memory, Reader, Usage};
+use crate::cri::{Cri, names};
+use crate::error::Result;
+use crate::volumes::VolumeManager;
+use futures::future::try_join_all;
+use k8s_openapi::jiff::Timestamp;
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use trireme_proto::runtime::v1 as pb;
+
+/// Where measurements come from.
+pub(crate) struct Sources {
+    pub(crate) node_name: String,
+    pub(crate) root_dir: PathBuf,
+    pub(crate) pod_log_dir: PathBuf,
+    pub(crate) memory_capacity: u64,
+    pub(crate) cri: Cri,
+    pub(crate) cgroups: Reader,
+    pub(crate) volumes: VolumeManager,
+}
+
+/// How much to measure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    CpuAndMemory,
+    Everything,
+}
+
+/// What the runtime reports once per container, by container ID.
+pub(super) type Identities = HashMap<String, Identity>;
+
+#[derive(Debug, Clone)]
+pub(super) struct Identity {
+    pub(super) image: String,
+    pub(super) start_time: Timestamp,
+}
+
+struct RunningPod {
+    sandbox: pb::PodSandbox,
+    containers: Vec<ContainerStats>,
+}
+
+/// Measures everything but volumes and CPU rates, which need earlier measurements.
+pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, known: Identities) -> Result<Snapshot> {
+    let pods = running_pods(&sources.cri, &known).await?;
+    let local = sources.clone();
+    let mut snapshot = blocking::run(move || {
+        let pods = pods.into_iter().map(|pod| measure_pod(&local, pod, detail)).collect();
+        Ok(Snapshot { node: measure_node(&local, detail), pods })
+    })
+    .await?;
+    let lacks_cgroup = snapshot.pods.iter().flat_map(|pod| &pod.containers).any(|container| container.usage.is_none());
+    if detail == Detail::Everything {
+        snapshot.node.image_fs = image_fs(&sources.cri).await;
+    }
+    if detail == Detail::Everything || lacks_cgroup {
+        match sources.cri.list_container_stats().await {
+            Ok(reported) => add_runtime_stats(&mut snapshot, &reported),
+            Err(error) => tracing::info!(%error, "failed to list container stats"),
+        }
+    }
+    Ok(snapshot)
+}
+
+/// One Pod for each name, the newest, since metrics identify Pods by name.
+async fn running_pods(cri: &Cri, known: &Identities) -> Result<Vec<RunningPod>> {
+    let (mut sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
+    let running = containers.iter().filter(|container| container.state() == pb::ContainerState::ContainerRunning);
+    let described = try_join_all(running.map(|container| describe(cri, container, known))).await?;
+    let mut by_sandbox: HashMap<&str, BTreeMap<String, ContainerStats>> = HashMap::new();
+    for (sandbox, container) in described.into_iter().flatten() {
+        by_sandbox.entry(sandbox).or_default().insert(container.name.clone(), container);
+    }
+    sandboxes.retain(|sandbox| sandbox.state() == pb::PodSandboxState::SandboxReady);
+    sandboxes.sort_by_key(|sandbox| sandbox.created_at);
+    let mut pods = BTreeMap::new();
+    for sandbox in sandboxes {
+        let Some(metadata) = sandbox.metadata.clone() else { continue };
+        let containers = by_sandbox.remove(sandbox.id.as_str()).unwrap_or_default().into_values().collect();
+        pods.insert((metadata.namespace, metadata.name), RunningPod { sandbox, containers });
+    }
+    Ok(pods.into_values().collect())
+}
+
+/// Returns the container with the ID of its sandbox, or `None` if it was removed meanwhile.
+async fn describe<'a>(
+    cri: &Cri,
+    container: &'a pb::Container,
+    known: &Identities,
+) -> Result<Option<(&'a str, ContainerStats)>> {
+    let Identity { image, start_time } = match known.get(&container.id) {
+        Some(identity) => identity.clone(),
+        None => {
+            let Some(status) = cri.container_status(&container.id).await? else { return Ok(None) };
+            Identity { image: status.image.unwrap_or_default().image, start_time: timestamp(status.started_at) }
+        }
+    };
+    let name = container.labels.get(names::CONTAINER_NAME).cloned().unwrap_or_default();
+    let stats = ContainerStats { name, id: container.id.clone(), image, start_time, ..ContainerStats::default() };
+    Ok(Some((&container.pod_sandbox_id, stats)))
+}
+
+fn measure_node(sources: &Sources, detail: Detail) -> NodeStats {
+    let mut node = NodeStats {
+        name: sources.node_name.clone(),
+        start_time: procfs::start_time(),
+        cores: std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64),
+        memory_capacity: sources.memory_capacity,
+        usage: sources.cgroups.node(),
+        pods_usage: sources.cgroups.all_pods(),
+        ..NodeStats::default()
+    };
+    if detail == Detail::Everything {
+        node.network = procfs::network(std::process::id());
+        node.fs = disk::filesystem(&sources.root_dir);
+    }
+    node
+}
+
+fn measure_pod(sources: &Sources, RunningPod { sandbox, mut containers }: RunningPod, detail: Detail) -> PodStats {
+    let pb::PodSandboxMetadata { name, namespace, uid, .. } = sandbox.metadata.unwrap_or_default();
+    let cgroups = &sources.cgroups;
+    let cgroup = cgroups.find_pod(&uid);
+    let cgroup_of = |id: &str| cgroups.find_container(cgroup.as_deref()?, id);
+    for container in &mut containers {
+        container.usage = cgroup_of(&container.id).and_then(|path| cgroups.read(&path));
+    }
+    let mut network = None;
+    if detail == Detail::Everything {
+        let logs = sources.pod_log_dir.join(format!("{namespace}_{name}_{uid}"));
+        for container in &mut containers {
+            container.logs = disk::tree(&logs.join(&container.name));
+        }
+        let mut ids = std::iter::once(&sandbox.id).chain(containers.iter().map(|container| &container.id));
+        network = ids.find_map(|id| procfs::network(cgroups.any_process(&cgroup_of(id)?)?));
+    }
+    let usage = cgroup.as_deref().and_then(|path| cgroups.read(path));
+    let start_time = timestamp(sandbox.created_at);
+    PodStats { name, namespace, uid, start_time, usage, containers, network, volumes: Vec::new() }
+}
+
+async fn image_fs(cri: &Cri) -> Option<Filesystem> {
+    let info =
+        cri.image_fs_info().await.inspect_err(|error| tracing::info!(%error, "failed to get image stats")).ok()?;
+    let reported = info.image_filesystems.into_iter().next()?;
+    let mount_point = reported.fs_id.clone()?.mountpoint;
+    let whole = blocking::run(move || Ok(disk::filesystem(Path::new(&mount_point)))).await.ok()??;
+    Some(share_of(whole, &reported))
+}
+
+/// Adds writable layers, and CPU and memory for containers without a cgroup on the node (those in a VM, for example).
+fn add_runtime_stats(snapshot: &mut Snapshot, reported: &[pb::ContainerStats]) {
+    let by_id: HashMap<&str, _> =
+        reported.iter().filter_map(|stats| Some((stats.attributes.as_ref()?.id.as_str(), stats))).collect();
+    let image_fs = snapshot.node.image_fs;
+    for container in snapshot.pods.iter_mut().flat_map(|pod| &mut pod.containers) {
+        let Some(stats) = by_id.get(container.id.as_str()) else { continue };
+        container.rootfs = image_fs.zip(stats.writable_layer.as_ref()).map(|(whole, layer)| share_of(whole, layer));
+        container.usage = container.usage.take().or_else(|| runtime_usage(&container.id, stats));
+    }
+}
+
+fn runtime_usage(id: &str, stats: &pb::ContainerStats) -> Option<Usage> {
+    let (cpu, memory) = (stats.cpu.as_ref()?, stats.memory.as_ref()?);
+    Some(Usage {
+        id: id.to_owned(),
+        time: timestamp(cpu.timestamp),
+        cpu: Some(Cpu { total: value(&cpu.usage_core_nano_seconds)?, ..Cpu::default() }),
+        memory: Some(Memory {
+            working_set: value(&memory.working_set_bytes)?,
+            usage: value(&memory.usage_bytes),
+            rss: value(&memory.rss_bytes),
+            page_faults: value(&memory.page_faults),
+            major_page_faults: value(&memory.major_page_faults),
+            ..Memory::default()
+        }),
+        threads: None,
+    })
+}
+
+fn share_of(whole: Filesystem, reported: &pb::FilesystemUsage) -> Filesystem {
+    Filesystem {
+        used_bytes: value(&reported.used_bytes).unwrap_or_default(),
+        inodes_used: value(&reported.inodes_used).unwrap_or_default(),
+        ..whole
+    }
+}
+
+fn value(number: &Option<pb::UInt64Value>) -> Option<u64> {
+    number.as_ref().map(|number| number.value)
+}
+
+fn timestamp(nanos: i64) -> Timestamp {
+    Timestamp::from_nanosecond(nanos.into()).unwrap_or_default()
+}

@@ -1,0 +1,74 @@
+//! Disk usage. Everything here blocks.
+
+use super::model::{Filesystem, VolumeStats};
+use crate::volumes::{Kind, Mounted};
+use k8s_openapi::jiff::Timestamp;
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use std::collections::HashSet;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+/// The whole filesystem that holds `path`.
+pub(super) fn filesystem(path: &Path) -> Option<Filesystem> {
+    let stat = nix::sys::statvfs::statvfs(path).ok()?;
+    Some(Filesystem {
+        time: Timestamp::now(),
+        capacity_bytes: stat.blocks() * stat.fragment_size(),
+        available_bytes: stat.blocks_available() * stat.fragment_size(),
+        used_bytes: stat.blocks().saturating_sub(stat.blocks_free()) * stat.fragment_size(),
+        inodes: stat.files(),
+        inodes_free: stat.files_free(),
+        inodes_used: stat.files().saturating_sub(stat.files_free()),
+    })
+}
+
+/// The share that the tree at `path` takes, as `du -x` counts it.
+pub(super) fn tree(path: &Path) -> Option<Filesystem> {
+    const BLOCK: u64 = 512;
+    let root = std::fs::metadata(path).ok()?;
+    let mut usage = Filesystem { used_bytes: root.blocks() * BLOCK, inodes_used: 1, ..filesystem(path)? };
+    let mut hard_links = HashSet::new();
+    let mut pending = vec![path.to_owned()];
+    while let Some(dir) = pending.pop() {
+        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+            let Some(meta) = entry.metadata().ok().filter(|meta| meta.dev() == root.dev()) else { continue };
+            if meta.is_dir() {
+                pending.push(entry.path());
+            } else if meta.nlink() > 1 && !hard_links.insert(meta.ino()) {
+                continue;
+            }
+            usage.used_bytes += meta.blocks() * BLOCK;
+            usage.inodes_used += 1;
+        }
+    }
+    Some(usage)
+}
+
+/// As upstream: a persistent volume reports its filesystem, the Pod's own volumes their files, and hostPath nothing.
+pub(super) fn volume(name: &str, volume: &Mounted) -> Option<VolumeStats> {
+    let (fs, is_ephemeral_storage) = match volume.kind {
+        Kind::HostPath => return None,
+        Kind::Persistent => (filesystem(&volume.path)?, false),
+        Kind::EmptyDir | Kind::Projected => {
+            (tree(&volume.path)?, statfs(&volume.path).ok()?.filesystem_type() != TMPFS_MAGIC)
+        }
+    };
+    Some(VolumeStats { name: name.to_owned(), claimed: volume.claimed.clone(), is_ephemeral_storage, fs })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_are_not_followed_and_hard_links_count_once() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("sub")).unwrap();
+        std::fs::write(dir.path().join("sub/file"), vec![1; 1 << 20]).unwrap();
+        std::fs::hard_link(dir.path().join("sub/file"), dir.path().join("again")).unwrap();
+        std::os::unix::fs::symlink("/usr", dir.path().join("link")).unwrap();
+        let usage = tree(dir.path()).unwrap();
+        assert_eq!(usage.inodes_used, 4);
+        assert!((1 << 20..2 << 20).contains(&usage.used_bytes), "{usage:?}");
+    }
+}

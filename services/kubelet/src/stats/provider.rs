@@ -1,0 +1,221 @@
+//! The actor that owns what measurements remember: CPU readings, start times, volume sizes and probe counts.
+
+use super::collect::{self, Detail, Identities, Identity, Sources};
+use super::disk;
+use super::model::{Snapshot, VolumeStats};
+use super::probes::ProbeMetrics;
+use super::rates::Rates;
+use crate::blocking;
+use crate::error::{Error, Result};
+use crate::probe::{Observation, Observer};
+use actix::{
+    Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, ResponseActFuture, WrapFuture as _,
+};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use trireme_service::actor::{self, ActorError, Address, Limits};
+
+/// Measuring a volume walks all its files, so it is done in the background, this often.
+const VOLUME_PERIOD: Duration = Duration::from_secs(30);
+/// How soon a new Pod's volumes are measured.
+const VOLUME_POLL: Duration = Duration::from_secs(5);
+/// The time between two readings, for a cgroup that has no recent one.
+const FIRST_RATE: Duration = Duration::from_millis(250);
+
+/// A handle to the node's stats provider.
+#[derive(Debug, Clone)]
+pub struct StatsProvider {
+    address: Address<Provider>,
+}
+
+impl StatsProvider {
+    pub(crate) fn start(sources: Sources) -> Self {
+        let sources = Arc::new(sources);
+        let create = move || Provider {
+            sources: sources.clone(),
+            identities: Identities::new(),
+            rates: Rates::default(),
+            volumes: HashMap::new(),
+            probes: ProbeMetrics::default(),
+        };
+        Self { address: actor::spawn("stats", create, Limits { mailbox: 1024, ..Limits::default() }) }
+    }
+
+    /// Measures now. CPU rates may be missing.
+    pub(crate) async fn snapshot(&self, detail: Detail) -> Result<Snapshot> {
+        self.address.send(Collect(detail)).await.map_err(unavailable)?
+    }
+
+    /// Measures now, and once more if a CPU rate needs a second reading.
+    pub(crate) async fn snapshot_with_rates(&self, detail: Detail) -> Result<Snapshot> {
+        let mut snapshot = self.snapshot(detail).await?;
+        if snapshot.usages_mut().filter_map(|usage| usage.cpu).all(|cpu| cpu.nano_cores.is_some()) {
+            return Ok(snapshot);
+        }
+        tokio::time::sleep(FIRST_RATE).await;
+        self.snapshot(detail).await
+    }
+
+    /// The latest measurements of all volumes. Needs nothing from the runtime.
+    pub(crate) async fn volumes(&self) -> Result<Vec<VolumeStats>> {
+        self.address.send(ListVolumes).await.map_err(unavailable)
+    }
+
+    /// The body of `/metrics/probes`.
+    pub(crate) async fn probe_metrics(&self) -> Result<String> {
+        self.address.send(RenderProbes).await.map_err(unavailable)
+    }
+
+    /// Counts probe results. Under overload a result goes uncounted rather than delaying its probe.
+    pub(crate) fn probe_observer(&self) -> Observer {
+        let address = self.address.clone();
+        Arc::new(move |observation| {
+            let _ = address.try_send(CountProbe(observation));
+        })
+    }
+
+    /// Drops the probe series of a Pod that has stopped.
+    pub(crate) fn forget_probes(&self, uid: &str) {
+        let _ = self.address.try_send(ForgetProbes(uid.to_owned()));
+    }
+}
+
+fn unavailable(error: ActorError) -> Error {
+    Error::Pod(format!("stats provider: {error}"))
+}
+
+#[derive(Message)]
+#[rtype(result = "Result<Snapshot>")]
+struct Collect(Detail);
+
+#[derive(Message)]
+#[rtype(result = "Vec<VolumeStats>")]
+struct ListVolumes;
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct CountProbe(Observation);
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct ForgetProbes(String);
+
+#[derive(Message)]
+#[rtype(result = "String")]
+struct RenderProbes;
+
+/// The volumes of each Pod, by its UID.
+type VolumeSizes = HashMap<String, Measured>;
+
+#[derive(Clone)]
+struct Measured {
+    at: Instant,
+    /// How many volumes were mounted, including those that have no stats.
+    mounted: usize,
+    stats: Vec<VolumeStats>,
+}
+
+struct Provider {
+    sources: Arc<Sources>,
+    identities: Identities,
+    rates: Rates,
+    volumes: VolumeSizes,
+    probes: ProbeMetrics,
+}
+
+impl Actor for Provider {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.measure_volumes(ctx);
+    }
+}
+
+impl Provider {
+    fn measure_volumes(&mut self, ctx: &mut Context<Self>) {
+        let measured = volume_sizes(self.sources.clone(), self.volumes.clone());
+        ctx.spawn(measured.into_actor(self).map(|measured, provider, ctx| {
+            match measured {
+                Ok(volumes) => provider.volumes = volumes,
+                Err(error) => tracing::info!(%error, "failed to measure volumes"),
+            }
+            ctx.run_later(VOLUME_POLL, Self::measure_volumes);
+        }));
+    }
+
+    fn complete(&mut self, mut snapshot: Snapshot, detail: Detail) -> Snapshot {
+        self.rates.apply(&mut snapshot);
+        self.identities.clear();
+        for pod in &mut snapshot.pods {
+            for container in &pod.containers {
+                let identity = Identity { image: container.image.clone(), start_time: container.start_time };
+                self.identities.insert(container.id.clone(), identity);
+            }
+            if let Some(measured) = self.volumes.get(&pod.uid).filter(|_| detail == Detail::Everything) {
+                pod.volumes.clone_from(&measured.stats);
+            }
+        }
+        snapshot
+    }
+}
+
+async fn volume_sizes(sources: Arc<Sources>, mut previous: VolumeSizes) -> Result<VolumeSizes> {
+    let mounted = sources.volumes.mounted().await?;
+    blocking::run(move || {
+        let mut sizes = VolumeSizes::new();
+        for (uid, volumes) in mounted {
+            let recent =
+                previous.remove(&uid).filter(|old| old.at.elapsed() < VOLUME_PERIOD && old.mounted == volumes.len());
+            let measured = recent.unwrap_or_else(|| Measured {
+                at: Instant::now(),
+                mounted: volumes.len(),
+                stats: volumes.iter().filter_map(|(name, volume)| disk::volume(name, volume)).collect(),
+            });
+            sizes.insert(uid, measured);
+        }
+        Ok(sizes)
+    })
+    .await
+}
+
+impl Handler<Collect> for Provider {
+    type Result = ResponseActFuture<Self, Result<Snapshot>>;
+
+    fn handle(&mut self, Collect(detail): Collect, _: &mut Context<Self>) -> Self::Result {
+        let snapshot = collect::snapshot(self.sources.clone(), detail, self.identities.clone());
+        Box::pin(snapshot.into_actor(self).map(move |snapshot, provider, _| Ok(provider.complete(snapshot?, detail))))
+    }
+}
+
+impl Handler<ListVolumes> for Provider {
+    type Result = Vec<VolumeStats>;
+
+    fn handle(&mut self, _: ListVolumes, _: &mut Context<Self>) -> Self::Result {
+        self.volumes.values().flat_map(|measured| measured.stats.clone()).collect()
+    }
+}
+
+impl Handler<CountProbe> for Provider {
+    type Result = ();
+
+    fn handle(&mut self, CountProbe(observation): CountProbe, _: &mut Context<Self>) {
+        self.probes.count(&observation);
+    }
+}
+
+impl Handler<ForgetProbes> for Provider {
+    type Result = ();
+
+    fn handle(&mut self, ForgetProbes(uid): ForgetProbes, _: &mut Context<Self>) {
+        self.probes.forget(&uid);
+    }
+}
+
+impl Handler<RenderProbes> for Provider {
+    type Result = String;
+
+    fn handle(&mut self, _: RenderProbes, _: &mut Context<Self>) -> String {
+        self.probes.render()
+    }
+}

@@ -1,0 +1,331 @@
+//! The actor that sets up, refreshes and tears down the volumes of all Pods on the node.
+//!
+//! Each volume has its own operation and backoff, so one that fails or hangs holds up no other. File and mount calls
+//! run on blocking threads. After a restart or a panic the actual state is read from disk, and the Pod workers supply
+//! the desired state with their next sync.
+
+use super::operation::{self, Prepared};
+use super::plugin::{Plugin, Request};
+use super::state::{Progress, State, Step};
+use super::volume::{Mounted, Volumes};
+use super::{VolumeRoot, needs, plugins};
+use crate::api::{Events, Objects};
+use crate::blocking;
+use crate::error::{Error, Result};
+use crate::pod::fields::Surroundings;
+use crate::pod::view;
+use actix::{
+    Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, MessageResult, SpawnHandle,
+    WrapFuture as _,
+};
+use k8s_openapi::api::core::v1::Pod;
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{oneshot, watch};
+use tracing::Instrument as _;
+use trireme_service::actor::{self, ActorError, Address, Limits};
+
+/// How long a Pod sync waits for operations in progress. A volume that takes longer wakes the worker when it is ready.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the volume manager works with.
+#[derive(Clone)]
+pub struct Dependencies {
+    /// The directories of Pods.
+    pub root: VolumeRoot,
+    /// `--local-path-dir`.
+    pub local_path_dir: Option<PathBuf>,
+    /// The node's values for the downward API.
+    pub around: Surroundings,
+    /// The source of ConfigMaps, Secrets, claims and tokens.
+    pub objects: Arc<dyn Objects>,
+    /// Receives `FailedMount`.
+    pub events: Arc<dyn Events>,
+    /// Called with a Pod's UID when a volume became ready after its worker had stopped waiting.
+    pub on_mounted: Arc<dyn Fn(&str) + Send + Sync>,
+}
+
+/// A handle to the node's volume manager.
+#[derive(Debug, Clone)]
+pub struct VolumeManager {
+    address: Address<Manager>,
+}
+
+impl VolumeManager {
+    /// Starts the actor.
+    pub fn start(dependencies: Dependencies) -> Self {
+        let plugins: Arc<[_]> = plugins::built_in(dependencies.local_path_dir.clone()).into();
+        let dependencies = Arc::new(dependencies);
+        let create = move || Manager {
+            dependencies: dependencies.clone(),
+            plugins: plugins.clone(),
+            state: State::default(),
+            timer: None,
+        };
+        Self { address: actor::spawn("volumes", create, Limits { mailbox: 1024, ..Limits::default() }) }
+    }
+
+    /// Has the volumes of a Pod set up or refreshed, without waiting for that.
+    pub async fn refresh(&self, pod: &Arc<Pod>) -> Result<()> {
+        self.want(pod).await.map(drop)
+    }
+
+    /// Like [`Self::refresh`], but waits briefly and returns the volumes that are usable.
+    pub async fn available(&self, pod: &Arc<Pod>) -> Result<Volumes> {
+        let mut progress = self.want(pod).await?;
+        let _ = tokio::time::timeout(SETTLE_TIMEOUT, progress.wait_for(|progress| progress.settled)).await;
+        Ok(progress.borrow().mounted.clone())
+    }
+
+    /// Like [`Self::available`], but fails unless every volume is usable.
+    pub async fn all(&self, pod: &Arc<Pod>) -> Result<Volumes> {
+        let volumes = self.available(pod).await?;
+        let names = needs::volumes(pod).map(|volume| volume.name.as_str());
+        let missing: Vec<&str> = names.filter(|name| !volumes.contains_key(*name)).collect();
+        if missing.is_empty() {
+            return Ok(volumes);
+        }
+        Err(Error::Pod(format!("unmounted volumes=[{}]", missing.join(" "))))
+    }
+
+    /// Releases the volumes of a Pod whose containers have stopped, and removes its directory.
+    pub async fn tear_down(&self, uid: &str) -> Result<()> {
+        let (done, outcome) = oneshot::channel();
+        self.address.send(TearDown { uid: uid.to_owned(), done }).await.map_err(unavailable)?;
+        outcome.await.map_err(|_| unavailable(ActorError::Restarted))?.map_err(Error::Pod)
+    }
+
+    /// The usable volumes of all Pods, by Pod UID.
+    pub async fn mounted(&self) -> Result<HashMap<String, Volumes>> {
+        self.address.send(ListMounted).await.map_err(unavailable)
+    }
+
+    async fn want(&self, pod: &Arc<Pod>) -> Result<watch::Receiver<Progress>> {
+        self.address.send(Want { pod: pod.clone(), span: tracing::Span::current() }).await.map_err(unavailable)
+    }
+}
+
+fn unavailable(error: ActorError) -> Error {
+    Error::Pod(format!("volume manager: {error}"))
+}
+
+#[derive(Message)]
+#[rtype(result = "watch::Receiver<Progress>")]
+struct Want {
+    pod: Arc<Pod>,
+    span: tracing::Span,
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct TearDown {
+    uid: String,
+    done: oneshot::Sender<Result<(), String>>,
+}
+
+#[derive(Message)]
+#[rtype(result = "HashMap<String, Volumes>")]
+struct ListMounted;
+
+struct Manager {
+    dependencies: Arc<Dependencies>,
+    plugins: Arc<[Arc<dyn Plugin>]>,
+    state: State,
+    timer: Option<SpawnHandle>,
+}
+
+impl Actor for Manager {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        let (root, plugins) = (self.dependencies.root.clone(), self.plugins.clone());
+        let recovered = blocking::run(move || Ok(State::recover(&root, &plugins)));
+        ctx.wait(recovered.into_actor(self).map(|recovered, manager, _| match recovered {
+            Ok(state) => manager.state = state,
+            Err(error) => tracing::error!(%error, "failed to recover volumes; they will be set up again"),
+        }));
+    }
+}
+
+impl Handler<Want> for Manager {
+    type Result = MessageResult<Want>;
+
+    fn handle(&mut self, Want { pod, span }: Want, ctx: &mut Context<Self>) -> Self::Result {
+        let entry = self.state.pods.entry(view::uid(&pod).to_owned()).or_default();
+        if entry.teardown.is_some() {
+            return MessageResult(watch::channel(Progress::default()).1);
+        }
+        entry.want(pod, &span, Instant::now());
+        let progress = entry.progress.subscribe();
+        self.reconcile(ctx);
+        MessageResult(progress)
+    }
+}
+
+impl Handler<TearDown> for Manager {
+    type Result = ();
+
+    fn handle(&mut self, TearDown { uid, done }: TearDown, ctx: &mut Context<Self>) {
+        let pod = self.state.pods.entry(uid).or_default();
+        pod.desired = None;
+        pod.teardown.get_or_insert_default().waiters.push(done);
+        for volume in pod.volumes.values_mut() {
+            if let Step::Preparing(handle) = volume.step {
+                ctx.cancel_future(handle);
+            }
+            if !matches!(volume.step, Step::SettingUp) {
+                (volume.step, volume.due) = (Step::Idle, None);
+            }
+        }
+        self.reconcile(ctx);
+    }
+}
+
+impl Handler<ListMounted> for Manager {
+    type Result = MessageResult<ListMounted>;
+
+    fn handle(&mut self, _: ListMounted, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.state.pods.iter().map(|(uid, pod)| (uid.clone(), pod.mounted())).collect())
+    }
+}
+
+impl Manager {
+    /// Starts every operation that can start. Runs after each message, finished operation and timer.
+    fn reconcile(&mut self, ctx: &mut Context<Self>) {
+        let now = Instant::now();
+        let leaving = self.state.pods.iter().filter(|(_, pod)| pod.teardown.as_ref().is_some_and(|one| !one.running));
+        for uid in leaving.map(|(uid, _)| uid.clone()).collect::<Vec<_>>() {
+            self.tear_down(uid, ctx);
+        }
+        for (uid, name) in self.state.select(|volume| volume.is_due(now)) {
+            self.prepare(uid, name, ctx);
+        }
+        for (uid, name) in self.state.select(|volume| matches!(volume.step, Step::Prepared(_))) {
+            self.set_up(uid, name, ctx);
+        }
+        self.state.pods.values().for_each(|pod| pod.publish());
+        if let Some(timer) = self.timer.take() {
+            ctx.cancel_future(timer);
+        }
+        let delay = self.state.next_due().map(|due| due.saturating_duration_since(now));
+        self.timer = delay.map(|delay| {
+            ctx.run_later(delay, |manager, ctx| {
+                manager.timer = None;
+                manager.reconcile(ctx);
+            })
+        });
+    }
+
+    fn prepare(&mut self, uid: String, name: String, ctx: &mut Context<Self>) {
+        let pod = self.state.pods.get(&uid).and_then(|pod| pod.desired.clone());
+        let Some(state) = self.state.volume(&uid, &name) else { return };
+        state.due = None;
+        let Some(pod) = pod else { return };
+        let Some(volume) = needs::volumes(&pod).find(|volume| volume.name == name).cloned() else { return };
+        let mut credentials = std::mem::take(&mut state.credentials);
+        let span = state.span.take().unwrap_or_else(tracing::Span::none);
+        let (dependencies, plugins) = (self.dependencies.clone(), self.plugins.clone());
+        let work = async move {
+            let (around, objects) = (&dependencies.around, &*dependencies.objects);
+            let request = Request { pod: &pod, around, objects, credentials: Some(&mut credentials) };
+            (operation::prepare(&plugins, &volume, request).await, credentials)
+        };
+        let work = actix::fut::wrap_future(work.instrument(span));
+        state.step = Step::Preparing(ctx.spawn(work.map(move |(prepared, credentials), manager: &mut Self, ctx| {
+            if let Some(state) = manager.state.volume(&uid, &name) {
+                state.credentials = credentials;
+                match prepared {
+                    Ok(prepared) => state.step = Step::Prepared(prepared),
+                    Err(error) => manager.finish(&uid, &name, Err(error)),
+                }
+            }
+            manager.reconcile(ctx);
+        })));
+    }
+
+    fn set_up(&mut self, uid: String, name: String, ctx: &mut Context<Self>) {
+        let Some(Step::Prepared(Prepared { persistent_volume, .. })) = self.state.volume(&uid, &name).map(|v| &v.step)
+        else {
+            return;
+        };
+        let persistent_volume = persistent_volume.clone();
+        if self.state.is_busy(persistent_volume.as_deref()) {
+            return;
+        }
+        let sharing = self.state.sharing(&uid, persistent_volume.as_deref());
+        let Some(state) = self.state.volume(&uid, &name) else { return };
+        let Step::Prepared(prepared) = std::mem::replace(&mut state.step, Step::SettingUp) else { return };
+        (state.plugin, state.persistent_volume) = (Some(prepared.plugin.clone()), persistent_volume);
+        let (root, pod) = (self.dependencies.root.clone(), uid.clone());
+        let work = blocking::run(move || prepared.set_up(&root, &pod, sharing));
+        ctx.spawn(work.into_actor(self).map(move |outcome, manager, ctx| {
+            manager.finish(&uid, &name, outcome);
+            manager.reconcile(ctx);
+        }));
+    }
+
+    fn finish(&mut self, uid: &str, name: &str, outcome: Result<Mounted>) {
+        let Some(pod) = self.state.pods.get_mut(uid) else { return };
+        let Some(state) = pod.volumes.get_mut(name) else { return };
+        match outcome {
+            Ok(mounted) => {
+                let is_news = state.mounted.is_none() && pod.progress.receiver_count() == 0;
+                state.succeed(mounted, Instant::now());
+                if is_news {
+                    (self.dependencies.on_mounted)(uid);
+                }
+            }
+            Err(error) => {
+                state.fail(Instant::now());
+                if let Some(pod) = &pod.desired {
+                    tracing::info!(%error, pod = view::formatted(pod), volume = name, "failed to set up volume");
+                    self.dependencies.events.pod(pod, None, true, "FailedMount", error.to_string());
+                }
+            }
+        }
+    }
+
+    /// Begins a teardown, unless an operation on one of the Pod's volumes has yet to finish.
+    fn tear_down(&mut self, uid: String, ctx: &mut Context<Self>) {
+        let Some(pod) = self.state.pods.get(&uid) else { return };
+        let root = self.dependencies.root.clone();
+        let mut releases = Vec::new();
+        for (name, volume) in &pod.volumes {
+            let persistent_volume = volume.persistent_volume.as_deref();
+            if matches!(volume.step, Step::SettingUp) || self.state.is_busy(persistent_volume) {
+                return;
+            }
+            if let Some(plugin) = &volume.plugin {
+                let dir = root.plugin_dir(&uid, plugin.name()).join(name);
+                releases.push((plugin.clone(), dir, self.state.sharing(&uid, persistent_volume)));
+            }
+        }
+        if let Some(teardown) = self.state.pods.get_mut(&uid).and_then(|pod| pod.teardown.as_mut()) {
+            teardown.running = true;
+        }
+        let pod = uid.clone();
+        let work = blocking::run(move || {
+            releases.iter().try_for_each(|(plugin, dir, sharing)| plugin.tear_down(dir, *sharing))?;
+            root.tear_down(&pod)
+        });
+        ctx.spawn(work.into_actor(self).map(move |outcome, manager, ctx| {
+            manager.finish_teardown(&uid, outcome);
+            manager.reconcile(ctx);
+        }));
+    }
+
+    /// After a failure the Pod's volumes stay known for the caller's next attempt, but none counts as usable.
+    fn finish_teardown(&mut self, uid: &str, outcome: Result<()>) {
+        let Some(pod) = self.state.pods.get_mut(uid) else { return };
+        pod.volumes.values_mut().for_each(|volume| volume.mounted = None);
+        let outcome = outcome.map_err(|error| error.to_string());
+        for waiter in pod.teardown.take().into_iter().flat_map(|teardown| teardown.waiters) {
+            let _ = waiter.send(outcome.clone());
+        }
+        if outcome.is_ok() {
+            self.state.pods.remove(uid);
+        }
+    }
+}

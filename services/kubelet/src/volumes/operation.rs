@@ -1,0 +1,104 @@
+//! The steps that the volume manager runs for one volume. Their errors are the messages of `FailedMount` events.
+
+use super::plugin::{Mounter, Plugin, Request, Sharing, Source};
+use super::volume::{Mounted, Volumes};
+use super::{Credentials, VolumeRoot, claim, needs, plugins};
+use crate::api::Objects;
+use crate::error::{Error, Result};
+use crate::pod::fields::Surroundings;
+use crate::pod::view;
+use k8s_openapi::api::core::v1::{Pod, Volume};
+use serde_json::Value;
+use std::sync::Arc;
+
+/// A volume that needs nothing more from the API server.
+pub(super) struct Prepared {
+    pub(super) plugin: Arc<dyn Plugin>,
+    /// Set if other Pods may use the same volume.
+    pub(super) persistent_volume: Option<String>,
+    volume: String,
+    mounter: Box<dyn Mounter>,
+}
+
+/// Resolves a volume and has its plugin prepare it. Changes nothing on the node.
+pub(super) async fn prepare(
+    plugins: &[Arc<dyn Plugin>],
+    volume: &Volume,
+    mut request: Request<'_>,
+) -> Result<Prepared> {
+    let name = &volume.name;
+    let bound = claim::resolve(request.pod, volume, request.objects).await.map_err(|error| {
+        Error::Pod(format!(
+            "Unable to attach or mount volumes: unmounted volumes=[{name}], unattached volumes=[], \
+             failed to process volumes=[{name}]: {error}"
+        ))
+    })?;
+    let persistent_volume = bound.as_ref().map(|bound| bound.claimed.volume.clone());
+    let shown = persistent_volume.as_deref().unwrap_or(name);
+    if let Some(bound) = &bound {
+        let checked = claim::check_node_affinity(&bound.spec, request.objects).await;
+        checked.map_err(|error| failed("NodeAffinity check", shown, &error))?;
+    }
+    let source = bound.as_ref().map_or(Source::Inline(volume), Source::Persistent);
+    for plugin in plugins {
+        let mounter = plugin.prepare(source, &mut request).await.map_err(|error| failed("SetUp", shown, &error))?;
+        if let Some(mounter) = mounter {
+            return Ok(Prepared { plugin: plugin.clone(), persistent_volume, volume: name.clone(), mounter });
+        }
+    }
+    let unsupported = Error::Pod(format!("no volume plugin matched: {} is not supported", describe(source)));
+    Err(failed("SetUp", shown, &unsupported))
+}
+
+impl Prepared {
+    /// Sets the volume up on the node. Blocks.
+    pub(super) fn set_up(&self, root: &VolumeRoot, uid: &str, sharing: Sharing) -> Result<Mounted> {
+        let dir = root.plugin_dir(uid, self.plugin.name()).join(&self.volume);
+        let outcome = root.make_pod_dirs(uid).and_then(|()| self.mounter.set_up(&dir, sharing));
+        outcome.map_err(|error| failed("SetUp", self.persistent_volume.as_ref().unwrap_or(&self.volume), &error))
+    }
+}
+
+fn failed(step: &str, volume: &str, error: &Error) -> Error {
+    Error::Pod(format!("MountVolume.{step} failed for volume \"{volume}\" : {error}"))
+}
+
+/// Names the type of a source by its field in the API.
+fn describe(source: Source<'_>) -> String {
+    const NOT_SOURCES: [&str; 3] = ["capacity", "claimRef", "nodeAffinity"];
+    let fields = match source {
+        Source::Inline(volume) => serde_json::to_value(volume),
+        Source::Persistent(bound) => serde_json::to_value(&bound.spec),
+    };
+    let fields = fields.unwrap_or_default();
+    if let Value::String(driver) = &fields["csi"]["driver"] {
+        return format!("the CSI driver {driver}");
+    }
+    let mut all = fields.as_object().into_iter().flatten();
+    match all.find(|(field, value)| value.is_object() && !NOT_SOURCES.contains(&field.as_str())) {
+        Some((field, _)) => format!("the volume type {field}"),
+        None => "a volume without a source".to_owned(),
+    }
+}
+
+impl VolumeRoot {
+    /// Sets up the volumes of one Pod in order, once, on the calling thread: for tools that run no
+    /// [`VolumeManager`](super::VolumeManager). Without `credentials`, tokens and certificates are left out.
+    pub async fn set_up(
+        &self,
+        pod: &Pod,
+        around: &Surroundings,
+        objects: &dyn Objects,
+        mut credentials: Option<&mut Credentials>,
+    ) -> Result<Volumes> {
+        let (plugins, uid) = (plugins::built_in(None), view::uid(pod));
+        self.make_pod_dirs(uid)?;
+        let mut volumes = Volumes::new();
+        for volume in needs::volumes(pod) {
+            let request = Request { pod, around, objects, credentials: credentials.as_deref_mut() };
+            let prepared = prepare(&plugins, volume, request).await?;
+            volumes.insert(volume.name.clone(), prepared.set_up(self, uid, Sharing::Exclusive)?);
+        }
+        Ok(volumes)
+    }
+}

@@ -1,0 +1,38 @@
+//! emptyDir volumes.
+
+use crate::error::Result;
+use crate::pod::fields::Surroundings;
+use crate::volumes::empty_dir;
+use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
+use crate::volumes::volume::{Kind, Mounted};
+use async_trait::async_trait;
+use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod, Volume};
+use std::path::Path;
+
+pub(super) struct EmptyDir;
+
+#[async_trait]
+impl Plugin for EmptyDir {
+    fn name(&self) -> &'static str {
+        "kubernetes.io/empty-dir"
+    }
+
+    async fn prepare(&self, source: Source<'_>, request: &mut Request<'_>) -> Result<Option<Box<dyn Mounter>>> {
+        let Source::Inline(Volume { empty_dir: Some(source), .. }) = source else { return Ok(None) };
+        let directory = Directory { pod: request.pod.clone(), source: source.clone(), around: request.around.clone() };
+        Ok(Some(Box::new(directory)))
+    }
+}
+
+struct Directory {
+    pod: Pod,
+    source: EmptyDirVolumeSource,
+    around: Surroundings,
+}
+
+impl Mounter for Directory {
+    fn set_up(&self, dir: &Path, _: Sharing) -> Result<Mounted> {
+        empty_dir::set_up(dir, &self.pod, &self.source, &self.around)?;
+        Ok(Mounted { path: dir.to_owned(), read_only: false, kind: Kind::EmptyDir, claimed: None })
+    }
+}

@@ -1,0 +1,149 @@
+//! PersistentVolumes that are a path on this node: `local`, `hostPath` and the built-in local-path driver.
+//!
+//! The runtime binds the data directly. The Pod's directory holds only a record of the volume, so removing that
+//! directory cannot reach the data, whoever removes it.
+
+use crate::error::{Error, Result};
+use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
+use crate::volumes::volume::{Claimed, Kind, Mounted};
+use crate::volumes::{host_path, make_closed, ownership};
+use async_trait::async_trait;
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolumeSpec};
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::{Path, PathBuf};
+
+const LOCAL_PATH_DRIVER: &str = "local-path.trireme.io";
+const RECORD: &str = "volume.json";
+
+pub(super) struct NodeLocal {
+    pub(super) local_path_dir: Option<PathBuf>,
+}
+
+/// Written once the volume is set up, so that a restarted kubelet does not change its ownership again.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Record {
+    location: Location,
+    claimed: Claimed,
+    read_only: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Location {
+    Local(PathBuf),
+    HostPath(HostPathVolumeSource),
+    /// A volume handle. It is relative to `--local-path-dir`, which may move between runs.
+    LocalPath(String),
+}
+
+#[async_trait]
+impl Plugin for NodeLocal {
+    fn name(&self) -> &'static str {
+        "trireme.io/node-local"
+    }
+
+    async fn prepare(&self, source: Source<'_>, request: &mut Request<'_>) -> Result<Option<Box<dyn Mounter>>> {
+        let Source::Persistent(bound) = source else { return Ok(None) };
+        let Some(location) = Location::of(&bound.spec) else { return Ok(None) };
+        if let Some(options) = bound.spec.mount_options.as_ref().filter(|options| !options.is_empty()) {
+            let options = options.join(",");
+            return Err(Error::Pod(format!("mount options are not supported for this volume type: {options}")));
+        }
+        let driver_read_only = bound.spec.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true));
+        let read_only = bound.read_only || driver_read_only;
+        Ok(Some(Box::new(Attachment {
+            record: Record { location, claimed: bound.claimed.clone(), read_only },
+            local_path_dir: self.local_path_dir.clone(),
+            fs_group: ownership::FsGroup::of(request.pod)?,
+        })))
+    }
+
+    fn recover(&self, dir: &Path) -> Option<Mounted> {
+        let record: Record = serde_json::from_slice(&fs::read(dir.join(RECORD)).ok()?).ok()?;
+        record.locate(self.local_path_dir.as_deref()).ok()
+    }
+}
+
+struct Attachment {
+    record: Record,
+    local_path_dir: Option<PathBuf>,
+    fs_group: Option<ownership::FsGroup>,
+}
+
+impl Mounter for Attachment {
+    fn set_up(&self, dir: &Path, sharing: Sharing) -> Result<Mounted> {
+        let mounted = self.record.locate(self.local_path_dir.as_deref())?;
+        // As upstream: never for hostPath, and not while another Pod is working on the files.
+        let manages_ownership = mounted.kind == Kind::Persistent && !mounted.read_only && sharing == Sharing::Exclusive;
+        if let Some(fs_group) = self.fs_group.filter(|_| manages_ownership) {
+            fs_group.apply(&mounted.path)?;
+        }
+        self.record.write(dir)?;
+        Ok(mounted)
+    }
+}
+
+impl Location {
+    fn of(spec: &PersistentVolumeSpec) -> Option<Self> {
+        match spec {
+            PersistentVolumeSpec { local: Some(local), .. } => Some(Self::Local(local.path.clone().into())),
+            PersistentVolumeSpec { host_path: Some(source), .. } => Some(Self::HostPath(source.clone())),
+            PersistentVolumeSpec { csi: Some(csi), .. } if csi.driver == LOCAL_PATH_DRIVER => {
+                Some(Self::LocalPath(csi.volume_handle.clone()))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Record {
+    fn locate(&self, local_path_dir: Option<&Path>) -> Result<Mounted> {
+        let (path, kind) = match &self.location {
+            Location::Local(path) => (existing_directory(path)?, Kind::Persistent),
+            Location::LocalPath(handle) => {
+                (existing_directory(&local_path(local_path_dir, handle)?)?, Kind::Persistent)
+            }
+            Location::HostPath(source) => (host_path::set_up(source)?, Kind::HostPath),
+        };
+        Ok(Mounted { path, read_only: self.read_only, kind, claimed: Some(self.claimed.clone()) })
+    }
+
+    /// A record that a crash cut short does not parse, and the volume is then set up again.
+    fn write(&self, dir: &Path) -> Result<()> {
+        make_closed(dir)?;
+        let file = dir.join(RECORD);
+        let json = serde_json::to_vec(self).map_err(|error| Error::io("encode", &file, error.into()))?;
+        fs::write(&file, json).map_err(|error| Error::io("write", &file, error))
+    }
+}
+
+fn local_path(base: Option<&Path>, handle: &str) -> Result<PathBuf> {
+    let base = base.ok_or_else(|| {
+        Error::Pod(format!(
+            "the driver {LOCAL_PATH_DRIVER} is disabled on this node: the kubelet has no --local-path-dir"
+        ))
+    })?;
+    if matches!(handle, "" | "." | "..") || handle.contains(['/', '\0']) {
+        return Err(Error::Pod(format!("invalid volumeHandle {handle:?}: must be a single path component")));
+    }
+    Ok(base.join(handle))
+}
+
+/// A missing directory means lost data or a missing disk; an empty replacement would hide that.
+fn existing_directory(path: &Path) -> Result<PathBuf> {
+    let resolved = path.canonicalize().map_err(|error| match error.kind() {
+        std::io::ErrorKind::NotFound => Error::Pod(format!("path {path:?} does not exist")),
+        _ => Error::io("resolve", path, error),
+    })?;
+    let file_type = fs::metadata(&resolved).map_err(|error| Error::io("stat", path, error))?.file_type();
+    if file_type.is_block_device() {
+        return Err(Error::Pod(format!("path {path:?} is a block device: mount it on the node and use the directory")));
+    }
+    if !file_type.is_dir() {
+        return Err(Error::Pod(format!("path {path:?} is not a directory")));
+    }
+    Ok(resolved)
+}

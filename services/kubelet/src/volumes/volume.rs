@@ -1,0 +1,50 @@
+//! A volume that is ready for containers.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// A volume that is set up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mounted {
+    /// Its location on the node.
+    pub path: PathBuf,
+    /// Containers get it read-only, whatever their volumeMount specifies.
+    pub read_only: bool,
+    /// Who owns its contents.
+    pub kind: Kind,
+    /// Set if the Pod reaches it through a PersistentVolumeClaim.
+    pub claimed: Option<Claimed>,
+}
+
+/// The former name of [`Mounted`].
+pub type Standing = Mounted;
+
+/// The volumes of one Pod, by their name in its spec.
+pub type Volumes = BTreeMap<String, Mounted>;
+
+/// Who owns the contents of a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// The kubelet writes them from API objects, and refreshes them while the Pod runs.
+    Projected,
+    /// The Pod does; they are deleted with it.
+    EmptyDir,
+    /// An arbitrary path of the node, which the kubelet neither measures nor changes.
+    HostPath,
+    /// A directory that outlives the Pod.
+    Persistent,
+}
+
+/// The claim and the PersistentVolume behind a Pod's volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claimed {
+    /// Namespace of the PersistentVolumeClaim.
+    pub namespace: String,
+    /// Name of the PersistentVolumeClaim.
+    pub claim: String,
+    /// Name of the PersistentVolume.
+    pub volume: String,
+    /// A supplemental group for the Pod's containers, from the annotation `pv.beta.kubernetes.io/gid`.
+    pub gid: Option<i64>,
+}
