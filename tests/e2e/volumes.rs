@@ -128,3 +128,45 @@ fn a_pod_with_a_local_volume_is_measured_and_leaves_its_data() -> anyhow::Result
     assert_eq!(std::fs::read_to_string(disk.path().join("rows"))?, "42");
     Ok(())
 }
+
+/// What a kubelet reports and enforces while a Pod runs and stops.
+mod pod_lifecycle {
+    use trireme_testkit::{Cluster, Options};
+
+    /// A Pod with this spec, given as indented YAML.
+    fn pod(name: &str, spec: &str) -> String {
+        format!("---\napiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec:{spec}")
+    }
+
+    fn wait(cluster: &Cluster, pod: &str, field: &str, value: &str) -> anyhow::Result<()> {
+        cluster.kubectl(&format!("wait pod/{pod} --for=jsonpath={{{field}}}={value} --timeout=60s"))?.ok().map(drop)
+    }
+
+    fn wait_ready(cluster: &Cluster, pods: &str) -> anyhow::Result<()> {
+        cluster.kubectl(&format!("wait pod {pods} --for=condition=Ready --timeout=60s"))?.ok().map(drop)
+    }
+
+    /// Its liveness probe fails first, and stopping it then takes minutes.
+    const HUNG: &str = "
+  terminationGracePeriodSeconds: 300
+  containers:
+  - name: a
+    image: trireme.local/echo:1
+    livenessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, failureThreshold: 2, timeoutSeconds: 5}
+    readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, failureThreshold: 5, timeoutSeconds: 5}
+    lifecycle: {preStop: {sleep: {seconds: 300}}}
+  - {name: b, image: 'trireme.local/echo:1', env: [{name: ECHO_PORT, value: '8081'}]}
+";
+
+    #[test]
+    fn probes_and_exits_are_reported_while_a_container_is_being_stopped() -> anyhow::Result<()> {
+        let cluster = Cluster::up(Options::new(""))?;
+        cluster.apply(&pod("hung", HUNG))?;
+        wait_ready(&cluster, "hung")?;
+        cluster.kubectl("exec hung -c a -- /echo get 127.0.0.1:8080/unready")?.ok()?;
+        wait(&cluster, "hung", ".status.containerStatuses[0].ready", "false")?;
+        cluster.kubectl("exec hung -c a -- /echo get 127.0.0.1:8081/exit?code=7")?;
+        wait(&cluster, "hung", ".status.containerStatuses[1].state.terminated.exitCode", "7")?;
+        wait(&cluster, "hung", ".status.containerStatuses[0].restartCount", "0")
+    }
+}

@@ -1,27 +1,54 @@
 //! Doing what was planned: sandbox, volumes, containers, and the pauses between tries.
 
-use super::backoff::go_duration;
-use super::images::Refused;
+use super::backoff::{Backoffs, go_duration};
+use super::images::{Pulls, Refused};
 use super::kill;
 use super::plan::Plan;
 use super::start::{self, Sandbox};
 use super::status::StartFailure;
-use super::sync::{Desired, Life, Next};
+use super::sync::{Desired, Next};
+use super::tracker::{Failures, observe};
 use super::view::{self, Role, spec};
 use super::{container, dns, env, sandbox};
 use crate::blocking;
 use crate::cri::state::{PodState, Stage};
 use crate::error::{Error, Result};
+use crate::host::Host;
 use crate::volumes::Volumes;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::jiff::Timestamp;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// That a pause runs is told again after this time.
 const RETELL: Duration = Duration::from_secs(10);
 
-impl Life {
+/// Executes the plans of one Pod, and remembers its failures and backoffs.
+pub(super) struct Executor {
+    host: Arc<Host>,
+    restarts: Backoffs,
+    pulls: Pulls,
+    pub(super) failures: Failures,
+    /// When each container's last back-off event was recorded.
+    told: HashMap<String, Instant>,
+}
+
+impl Executor {
+    pub(super) fn new(host: Arc<Host>) -> Self {
+        Self {
+            host,
+            restarts: Backoffs::default(),
+            pulls: Pulls::default(),
+            failures: Failures::new(),
+            told: HashMap::new(),
+        }
+    }
+
+    pub(super) fn forget_failures(&mut self, state: &PodState) {
+        self.failures.retain(|name, _| state.latest(name).is_none_or(|run| run.stage != Stage::Running));
+    }
+
     /// Takes out of a plan what must wait for its pause to end.
     pub(super) fn hold_back(&mut self, pod: &Pod, state: &PodState, plan: &mut Plan, next: &mut Next) {
         let mut waits = |container: &Container| {
@@ -65,7 +92,7 @@ impl Life {
         }
         let mut plan = plan.clone();
         if !plan.kill.is_empty() {
-            *state = self.observe(pod).await?;
+            *state = observe(&host, pod).await?;
             self.hold_back(pod, state, &mut plan, next);
         }
         if plan.start.is_empty() && plan.start_init.is_empty() && plan.start_ephemeral.is_empty() {
@@ -74,7 +101,7 @@ impl Life {
         let (sandbox, volumes) = match plan.create_sandbox {
             Some(attempt) => {
                 let prepared = self.prepare(desired, attempt).await?;
-                *state = self.observe(pod).await?;
+                *state = observe(&host, pod).await?;
                 prepared
             }
             None => {

@@ -31,6 +31,7 @@ mod stop;
 pub mod sync;
 mod termination;
 mod trace;
+mod tracker;
 pub mod view;
 pub mod worker;
 mod written;

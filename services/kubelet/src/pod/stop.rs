@@ -1,35 +1,39 @@
 //! The end of a Pod on this node.
 
-use super::report::{Report, Target};
 use super::sync::{Course, Desired, Life, Next};
+use super::tracker::{Circumstances, observe};
 use super::view;
 use super::{container, gc, kill, leftovers};
 use crate::blocking;
 use crate::cri::state::PodState;
 use crate::error::{Error, Result};
-use crate::probe::{Results, Watchers};
+use crate::host::Host;
+use crate::probe::{self, Watchers};
+use tokio::sync::watch;
 use tracing::Instrument as _;
 
 impl Life {
     /// A Pod that ends: by its deletion, or because all of it is done.
-    pub(super) async fn stop(&mut self, desired: &Desired, results: &Results) -> Result<Next> {
+    pub(super) async fn stop(&mut self, desired: &Desired, on_probe: &probe::Report) -> Result<Next> {
         let pod = &desired.pod;
         let host = self.host.clone();
         if self.course != Course::Stopped {
             self.course = Course::Stopping;
-            let state = self.observe(pod).await?;
+            let given = Circumstances { desired, failures: &self.executor.failures, stopping: true, on_probe };
+            let state = observe(&host, pod).await?;
             if state.alive().next().is_some() || state.sandboxes.iter().any(|sandbox| sandbox.ready) {
-                let span = self.trace.span(pod);
-                self.tell(desired, self.status(pod, &state, results, true), &state);
-                self.kill_all(desired, &state).instrument(span).await?;
+                let span = self.tracker.trace.span(pod);
+                self.tracker.update(given, &state);
+                let work = kill_all(&host, self.desired.clone(), desired.clone(), &state).instrument(span);
+                self.tracker.during(given, &state, work).await?;
             }
-            let state = self.observe(pod).await?;
+            let state = observe(&host, pod).await?;
             if state.alive().next().is_some() {
                 return Err(Error::Pod("containers still run after they were stopped".into()));
             }
-            self.watchers = Watchers::default();
+            self.tracker.watchers = Watchers::default();
             if desired.rejected.is_none() {
-                self.tell(desired, self.status(pod, &state, &Results::default(), true), &state);
+                self.tracker.report(desired, self.tracker.status(given, &state));
             }
             host.stats.forget_probes(view::uid(pod));
             host.volume_manager.tear_down(view::uid(pod)).await?;
@@ -41,7 +45,7 @@ impl Life {
             // It ran to its end: it is kept for its logs and its exit codes until somebody deletes it.
             return Ok(Next::default());
         }
-        let state = self.observe(pod).await?;
+        let state = observe(&host, pod).await?;
         gc::everything(&host.cri, &state).await?;
         let logs = container::log_directory(&host.config.pod_log_dir, pod);
         let links = host.config.container_log_links.clone();
@@ -58,32 +62,30 @@ impl Life {
             Ok(())
         })
         .await?;
-        if !desired.gone
-            && let Some(target) = Target::of(desired)
-        {
-            let (status, span) = (self.previous.clone(), self.trace.span(pod));
-            let (written, number) = (self.written.clone(), self.written.next());
-            host.reporter.send(Report { target, status, span, delete: true, written, number });
+        if !desired.gone {
+            self.tracker.report_removal(desired);
         }
         Ok(Next { after: None, finished: true })
     }
+}
 
-    /// Stops all containers; starts anew with less time when the grace period is made shorter meanwhile.
-    async fn kill_all(&mut self, desired: &Desired, state: &PodState) -> Result<()> {
-        let host = self.host.clone();
-        let mut watching = self.desired.clone();
-        let mut desired = desired.clone();
-        // A Pod that is done, but for a sidecar, has the grace of its spec.
-        let mut grace = desired.grace();
-        loop {
-            let shorter = watching.wait_for(|newer| newer.must_stop() && newer.grace() < grace);
-            tokio::select! {
-                outcome = kill::pod(&host, &desired.pod, state, Some(grace)) => return outcome,
-                newer = shorter => {
-                    let Ok(newer) = newer else { return Err(Error::Cancelled) };
-                    grace = newer.grace();
-                    desired = newer.clone();
-                }
+/// Stops all containers, and starts over with less time if the grace period is shortened meanwhile.
+async fn kill_all(
+    host: &Host,
+    mut updates: watch::Receiver<Desired>,
+    mut desired: Desired,
+    state: &PodState,
+) -> Result<()> {
+    // A Pod that is done, but for a sidecar, has the grace of its spec.
+    let mut grace = desired.grace();
+    loop {
+        let shorter = updates.wait_for(|newer| newer.must_stop() && newer.grace() < grace);
+        tokio::select! {
+            outcome = kill::pod(host, &desired.pod, state, Some(grace)) => return outcome,
+            newer = shorter => {
+                let Ok(newer) = newer else { return Err(Error::Cancelled) };
+                grace = newer.grace();
+                desired = newer.clone();
             }
         }
     }

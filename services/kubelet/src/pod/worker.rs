@@ -1,7 +1,8 @@
 //! The actor of one Pod.
 //!
-//! It owns the Pod's [`Life`]. While a sync runs the Life is in the sync's hands, and what arrives meanwhile only marks
-//! that another look is due. A worker that panicked is made again and starts from what the runtime has.
+//! It owns the Pod's [`Life`]. While a sync runs, the Life is in the sync's hands. Probe results and wake-ups that arrive
+//! meanwhile update the status at once, and mark that another sync is due.
+//! A worker that panicked is made again and starts from what the runtime has.
 
 use super::sync::{Desired, Life, Next};
 use crate::host::Host;
@@ -33,6 +34,8 @@ pub struct Worker {
     desired: watch::Receiver<Desired>,
     life: Option<Box<Life>>,
     results: Results,
+    /// Reaches the sync in progress.
+    updates: watch::Sender<Results>,
     due: bool,
     timer: Option<SpawnHandle>,
     farewell: Farewell,
@@ -45,6 +48,7 @@ pub fn spawn(name: &str, host: Arc<Host>, desired: watch::Receiver<Desired>, far
         desired: desired.clone(),
         life: None,
         results: Results::default(),
+        updates: watch::Sender::default(),
         due: false,
         timer: None,
         farewell: farewell.clone(),
@@ -56,7 +60,9 @@ impl Actor for Worker {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.life = Some(Box::new(Life::new(self.host.clone(), self.desired.clone())));
+        let life = Life::new(self.host.clone(), self.desired.clone());
+        self.updates = life.updates();
+        self.life = Some(Box::new(life));
         self.sync(ctx);
     }
 }
@@ -83,6 +89,7 @@ impl Worker {
     fn sync(&mut self, ctx: &mut Context<Self>) {
         let Some(mut life) = self.life.take() else {
             self.due = true;
+            self.updates.send_replace(self.results.clone());
             return;
         };
         self.due = false;

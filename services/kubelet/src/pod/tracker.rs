@@ -1,0 +1,167 @@
+//! Keeps the reported status of one Pod true: after each step of a sync, and while a step takes long.
+
+use super::report::{Report, Target};
+use super::status::{self, Inputs, StartFailure};
+use super::sync::Desired;
+use super::trace::Trace;
+use super::written::Written;
+use super::{conditions, termination, view};
+use crate::blocking;
+use crate::cri::state::{PodState, Stage};
+use crate::error::Result;
+use crate::host::Host;
+use crate::probe::{self, Results, Watchers};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::jiff::Timestamp;
+use std::collections::HashMap;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Why containers could not be started, by name.
+pub(super) type Failures = HashMap<String, StartFailure>;
+
+/// What a status depends on besides the runtime and the probes.
+#[derive(Clone, Copy)]
+pub(super) struct Circumstances<'a> {
+    pub(super) desired: &'a Desired,
+    pub(super) failures: &'a Failures,
+    /// The Pod will not run again.
+    pub(super) stopping: bool,
+    pub(super) on_probe: &'a probe::Report,
+}
+
+pub(super) struct StatusTracker {
+    host: Arc<Host>,
+    pub(super) previous: PodStatus,
+    pub(super) trace: Trace,
+    pub(super) watchers: Watchers,
+    /// The latest probe results. The worker also signals changes in the runtime through it.
+    pub(super) probes: watch::Sender<Results>,
+    written: Written,
+}
+
+impl StatusTracker {
+    pub(super) fn new(host: Arc<Host>, desired: &Desired) -> Self {
+        let previous = desired.mirror.as_ref().unwrap_or(&desired.pod).status.clone().unwrap_or_default();
+        Self {
+            trace: Trace::new(&previous, host.config.trace_window),
+            watchers: Watchers::observed_by(host.stats.probe_observer()),
+            probes: watch::Sender::default(),
+            written: Written::default(),
+            previous,
+            host,
+        }
+    }
+
+    pub(super) fn status(&self, given: Circumstances<'_>, state: &PodState) -> PodStatus {
+        status::generate(&Inputs {
+            pod: &given.desired.pod,
+            state,
+            previous: &self.previous,
+            failures: given.failures,
+            probes: &self.probes.borrow(),
+            terminal: given.stopping,
+            node_ips: &self.host.machine.ips,
+            runtime_name: &self.host.cri.identity().name,
+            now: Timestamp::now(),
+        })
+    }
+
+    /// Reports the status, and starts and stops probes to match.
+    pub(super) fn update(&mut self, given: Circumstances<'_>, state: &PodState) {
+        self.report(given.desired, self.status(given, state));
+        let (cri, events) = (&self.host.cri, &self.host.api.events);
+        let results = self.probes.borrow();
+        self.watchers.adjust(&given.desired.pod, state, &results, given.stopping, cri, events, given.on_probe);
+    }
+
+    /// Runs `work`, and meanwhile reports probe results and exits of the containers in `before`.
+    ///
+    /// Containers that `work` starts are left out, since they are not ready before their postStart hook has finished.
+    /// So is a terminal phase: it is final, and `work` may be about to restart what it stopped.
+    pub(super) async fn during<T>(
+        &mut self,
+        given: Circumstances<'_>,
+        before: &PodState,
+        work: impl Future<Output = T>,
+    ) -> T {
+        if before.alive().next().is_none() {
+            return work.await;
+        }
+        let follow = async {
+            let mut changes = self.probes.subscribe();
+            self.update(given, before);
+            while changes.changed().await.is_ok() {
+                let Ok(mut state) = observe(&self.host, &given.desired.pod).await else { continue };
+                state.sandboxes.retain(|sandbox| before.sandboxes.iter().any(|known| known.id == sandbox.id));
+                state.containers.retain(|run| before.containers.iter().any(|known| known.id == run.id));
+                if !view::is_terminal_phase(self.status(given, &state).phase.as_deref().unwrap_or_default()) {
+                    self.update(given, &state);
+                }
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            outcome = work => outcome,
+            never = follow => never,
+        }
+    }
+
+    /// Reports a status, unless the API server has it already.
+    pub(super) fn report(&mut self, desired: &Desired, status: PodStatus) {
+        let known = desired.mirror.as_ref().unwrap_or(&desired.pod);
+        let diverged = self.written.is_in(revision(&desired.pod))
+            && known.status.as_ref().is_some_and(|known| differs(&self.previous, known));
+        if status == self.previous && !diverged {
+            return;
+        }
+        let span = self.trace.span(&desired.pod);
+        self.trace.note(&status);
+        self.previous = status;
+        self.send(desired, span, false);
+    }
+
+    /// Writes the last status once more, and then deletes the Pod from the API.
+    pub(super) fn report_removal(&mut self, desired: &Desired) {
+        let span = self.trace.span(&desired.pod);
+        self.send(desired, span, true);
+    }
+
+    fn send(&mut self, desired: &Desired, span: tracing::Span, delete: bool) {
+        let Some(target) = Target::of(desired) else { return };
+        let (written, number) = (self.written.clone(), self.written.next());
+        self.host.reporter.send(Report { target, status: self.previous.clone(), span, delete, written, number });
+    }
+}
+
+/// The Pod's state in the runtime, with the termination messages of its containers.
+pub(super) async fn observe(host: &Host, pod: &Pod) -> Result<PodState> {
+    let mut state = host.cri.pod_state(view::uid(pod)).await?;
+    if !state.containers.iter().any(|run| run.stage == Stage::Exited) {
+        return Ok(state);
+    }
+    let dir = host.volumes.pod_dir(view::uid(pod));
+    blocking::run(move || {
+        termination::enrich(&mut state, &dir);
+        Ok(state)
+    })
+    .await
+}
+
+fn revision(pod: &Pod) -> i64 {
+    pod.metadata.resource_version.as_deref().and_then(|version| version.parse().ok()).unwrap_or_default()
+}
+
+/// Whether another client has overwritten a part of the status that the kubelet owns.
+fn differs(ours: &PodStatus, theirs: &PodStatus) -> bool {
+    let owned = |status: &PodStatus| -> Vec<(String, String)> {
+        let all = status.conditions.iter().flatten();
+        let mut owned: Vec<_> = all
+            .filter(|condition| conditions::OWNED.contains(&condition.type_.as_str()))
+            .map(|condition| (condition.type_.clone(), condition.status.clone()))
+            .collect();
+        owned.sort();
+        owned
+    };
+    ours.phase != theirs.phase || ours.pod_ip != theirs.pod_ip || owned(ours) != owned(theirs)
+}
