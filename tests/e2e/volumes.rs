@@ -169,4 +169,26 @@ mod pod_lifecycle {
         wait(&cluster, "hung", ".status.containerStatuses[1].state.terminated.exitCode", "7")?;
         wait(&cluster, "hung", ".status.containerStatuses[0].restartCount", "0")
     }
+
+    /// It exits with 0 on SIGTERM.
+    const PLAIN: &str = "
+  containers: [{name: c, image: 'trireme.local/echo:1'}]
+";
+
+    const STUCK_IN_HOOK: &str = "
+  containers: [{name: c, image: 'trireme.local/echo:1', lifecycle: {postStart: {exec: {command: [/echo, sleep, '600']}}}}]
+";
+
+    #[test]
+    fn a_deadline_that_is_set_later_fails_the_pod() -> anyhow::Result<()> {
+        let cluster = Cluster::up(Options::new(""))?;
+        cluster.apply(&(pod("stuck", STUCK_IN_HOOK) + &pod("plain", PLAIN)))?;
+        wait_ready(&cluster, "plain")?;
+        for name in ["plain", "stuck"] {
+            cluster.kubectl(&format!(r#"patch pod {name} --patch={{"spec":{{"activeDeadlineSeconds":1}}}}"#))?.ok()?;
+            wait(&cluster, name, ".status.reason", "DeadlineExceeded")?;
+            wait(&cluster, name, ".status.phase", "Failed")?;
+        }
+        wait(&cluster, "plain", ".status.containerStatuses[0].state.terminated.exitCode", "0")
+    }
 }

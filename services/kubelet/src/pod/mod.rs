@@ -7,6 +7,7 @@ mod act;
 pub mod backoff;
 pub mod conditions;
 pub mod container;
+mod deadline;
 pub mod dns;
 pub mod env;
 pub mod expand;

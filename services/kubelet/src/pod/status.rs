@@ -104,7 +104,7 @@ fn settle_phase(inputs: &Inputs<'_>, phase: String) -> String {
         return known.to_owned();
     }
     match inputs.previous.phase.as_deref() {
-        Some(previous) if view::is_terminal_phase(previous) && !view::is_terminal_phase(&phase) => previous.to_owned(),
+        Some(previous) if view::is_terminal_phase(previous) => previous.to_owned(),
         _ => phase,
     }
 }

@@ -4,16 +4,16 @@
 //! any point where it waits, and the next one goes on from what the runtime then has.
 
 use super::act::Executor;
-use super::gc;
 use super::plan::{self, Plan};
-use super::tracker::{Circumstances, StatusTracker, observe};
-use super::view::{self, spec};
+use super::tracker::{Circumstances, PodFailure, StatusTracker, observe};
+use super::view;
+use super::{deadline, gc};
 use crate::cri::state::PodState;
 use crate::error::Result;
 use crate::host::Host;
 use crate::probe::{self, Results, Watchers};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use k8s_openapi::jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -65,6 +65,8 @@ pub struct Next {
 }
 
 impl Next {
+    const AT_ONCE: Self = Self { after: Some(Duration::ZERO), finished: false };
+
     pub(super) fn sooner(&mut self, after: Duration) {
         self.after = Some(self.after.map_or(after, |known| known.min(after)));
     }
@@ -114,9 +116,12 @@ impl Life {
             self.stop(&desired, on_probe).await
         } else {
             let mut interrupt = self.desired.clone();
+            let expiry = deadline::expiry(self.desired.clone(), self.start_time());
             tokio::select! {
+                biased;
                 outcome = self.run(&desired, on_probe) => outcome,
-                _ = interrupt.wait_for(Desired::must_stop) => Ok(Next { after: Some(Duration::ZERO), finished: false }),
+                _ = interrupt.wait_for(Desired::must_stop) => Ok(Next::AT_ONCE),
+                () = expiry => Ok(Next::AT_ONCE),
             }
         };
         self.tracker.trace.settle(outcome.as_ref().err());
@@ -140,14 +145,23 @@ impl Life {
         let pod = &desired.pod;
         let failures = Default::default();
         let given = Circumstances { desired, failures: &failures, stopping: false, on_probe };
-        if let Some((reason, message)) = self.verdict(desired) {
-            self.fail(given, reason, message);
+        if let Some((reason, message)) = &desired.rejected {
+            self.reject(given, reason, message);
+            return Ok(Next::AT_ONCE);
+        }
+        if view::is_terminal_phase(self.tracker.previous.phase.as_deref().unwrap_or_default()) {
+            // It finished before this kubelet started.
             self.course = Course::Stopping;
-            return Ok(Next { after: Some(Duration::ZERO), finished: false });
+            return Ok(Next::AT_ONCE);
+        }
+        if let Some(failure) = self.failure(desired) {
+            self.host.api.events.pod(pod, None, false, failure.reason, failure.message.clone());
+            (self.tracker.failure, self.course) = (Some(failure), Course::Stopping);
+            return Ok(Next::AT_ONCE);
         }
         let mut state = observe(&self.host, pod).await?;
         let mut plan = plan::plan(pod, &state, &self.tracker.probes.borrow());
-        let mut next = self.deadline(pod);
+        let mut next = Next { after: deadline::remaining(pod, self.start_time()), finished: false };
         self.executor.hold_back(pod, &state, &mut plan, &mut next);
         let failures = self.executor.failures.clone();
         let given = Circumstances { failures: &failures, ..given };
@@ -155,7 +169,7 @@ impl Life {
         if view::is_terminal_phase(status.phase.as_deref().unwrap_or_default()) {
             self.tracker.report(desired, status);
             self.course = Course::Stopping;
-            return Ok(Next { after: Some(Duration::ZERO), finished: false });
+            return Ok(Next::AT_ONCE);
         }
         if has_work(&plan, &state) {
             self.tracker.report(desired, status);
@@ -177,47 +191,33 @@ impl Life {
         Ok(next)
     }
 
-    /// Reasons why the Pod as a whole has failed although its containers may run.
-    fn verdict(&self, desired: &Desired) -> Option<(String, String)> {
-        if let Some(rejected) = &desired.rejected {
-            return Some(rejected.clone());
-        }
-        let left = self.deadline_left(&desired.pod)?;
-        left.is_zero().then(|| {
-            let message = "Pod was active on the node longer than the specified deadline";
-            ("DeadlineExceeded".to_owned(), message.to_owned())
-        })
+    /// Why the Pod must be stopped although its containers could keep running.
+    fn failure(&self, desired: &Desired) -> Option<PodFailure> {
+        let message = "Pod was active on the node longer than the specified deadline".to_owned();
+        let is_over = deadline::remaining(&desired.pod, self.start_time())?.is_zero();
+        is_over.then_some(PodFailure { reason: "DeadlineExceeded", message })
     }
 
-    fn deadline_left(&self, pod: &Pod) -> Option<Duration> {
-        let seconds = spec(pod).active_deadline_seconds?;
-        let start = self.tracker.previous.start_time.as_ref()?.0;
-        let end = start + SignedDuration::from_secs(seconds);
-        Some(Duration::try_from(end.duration_since(Timestamp::now())).unwrap_or_default())
+    fn start_time(&self) -> Timestamp {
+        self.tracker.previous.start_time.as_ref().map_or_else(Timestamp::now, |time| time.0)
     }
 
-    fn deadline(&self, pod: &Pod) -> Next {
-        Next { after: self.deadline_left(pod).map(|left| left + Duration::from_millis(50)), finished: false }
-    }
-
-    fn fail(&mut self, given: Circumstances<'_>, reason: String, message: String) {
-        let desired = given.desired;
-        let mut status = self.tracker.status(given, &PodState::default());
-        let rejected = desired.rejected.is_some();
-        if rejected {
-            // It never ran here: it has no containers to speak of.
-            status = PodStatus {
-                start_time: status.start_time,
-                qos_class: status.qos_class,
-                observed_generation: status.observed_generation,
-                ..PodStatus::default()
-            };
-            self.host.api.events.pod(&desired.pod, None, true, leak(&reason), message.clone());
-        }
-        status.phase = Some("Failed".into());
-        status.reason = Some(reason);
-        status.message = Some(if rejected { format!("Pod was rejected: {message}") } else { message });
-        self.tracker.report(desired, status);
+    /// Fails a Pod that was not admitted. It never ran here, so it has no container statuses.
+    fn reject(&mut self, given: Circumstances<'_>, reason: &str, message: &str) {
+        let PodStatus { start_time, qos_class, observed_generation, .. } =
+            self.tracker.status(given, &PodState::default());
+        self.host.api.events.pod(&given.desired.pod, None, true, leak(reason), message.to_owned());
+        let status = PodStatus {
+            phase: Some("Failed".into()),
+            reason: Some(reason.to_owned()),
+            message: Some(format!("Pod was rejected: {message}")),
+            start_time,
+            qos_class,
+            observed_generation,
+            ..PodStatus::default()
+        };
+        self.tracker.report(given.desired, status);
+        self.course = Course::Stopping;
     }
 }
 

@@ -37,7 +37,14 @@ pub(super) struct StatusTracker {
     pub(super) watchers: Watchers,
     /// The latest probe results. The worker also signals changes in the runtime through it.
     pub(super) probes: watch::Sender<Results>,
+    /// Why the kubelet is stopping the Pod. It then ends as Failed, whatever its containers exit with.
+    pub(super) failure: Option<PodFailure>,
     written: Written,
+}
+
+pub(super) struct PodFailure {
+    pub(super) reason: &'static str,
+    pub(super) message: String,
 }
 
 impl StatusTracker {
@@ -47,6 +54,7 @@ impl StatusTracker {
             trace: Trace::new(&previous, host.config.trace_window),
             watchers: Watchers::observed_by(host.stats.probe_observer()),
             probes: watch::Sender::default(),
+            failure: None,
             written: Written::default(),
             previous,
             host,
@@ -54,10 +62,17 @@ impl StatusTracker {
     }
 
     pub(super) fn status(&self, given: Circumstances<'_>, state: &PodState) -> PodStatus {
+        // A Job replaces a Failed Pod at once, so the phase waits until the containers have stopped.
+        let failed = self.failure.as_ref().filter(|_| state.alive().next().is_none()).map(|failure| PodStatus {
+            phase: Some("Failed".into()),
+            reason: Some(failure.reason.into()),
+            message: Some(failure.message.clone()),
+            ..self.previous.clone()
+        });
         status::generate(&Inputs {
             pod: &given.desired.pod,
             state,
-            previous: &self.previous,
+            previous: failed.as_ref().unwrap_or(&self.previous),
             failures: given.failures,
             probes: &self.probes.borrow(),
             terminal: given.stopping,
