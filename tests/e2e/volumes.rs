@@ -191,4 +191,34 @@ mod pod_lifecycle {
         }
         wait(&cluster, "plain", ".status.containerStatuses[0].state.terminated.exitCode", "0")
     }
+
+    /// The main container's hooks get a 404 and outlast the test; the sidecar's hook makes it unready.
+    const WITH_SIDECAR: &str = "
+  terminationGracePeriodSeconds: 300
+  initContainers:
+  - name: sidecar
+    image: trireme.local/echo:1
+    restartPolicy: Always
+    startupProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, failureThreshold: 60}
+    readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, timeoutSeconds: 5}
+    lifecycle: {preStop: {httpGet: {path: /unready, port: 8080}}}
+  containers:
+  - name: main
+    image: trireme.local/echo:1
+    args: [sleep]
+    lifecycle: {postStart: {httpGet: {path: '/fail?code=404', port: 8080}}, preStop: {sleep: {seconds: 300}}}
+";
+
+    #[test]
+    fn a_sidecar_drains_while_the_main_container_stops() -> anyhow::Result<()> {
+        let cluster = Cluster::up(Options::new(""))?;
+        cluster.apply(&pod("mesh", WITH_SIDECAR))?;
+        wait_ready(&cluster, "mesh")?;
+        cluster.kubectl("delete pod mesh --wait=false")?.ok()?;
+        wait(&cluster, "mesh", ".status.initContainerStatuses[0].ready", "false")?;
+        for container in ["sidecar", "main"] {
+            assert_eq!(cluster.kubectl(&format!("exec mesh -c {container} -- /echo say running"))?.ok()?, "running\n");
+        }
+        Ok(())
+    }
 }

@@ -10,8 +10,8 @@ use crate::probe::{Check, http};
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 use std::time::Duration;
 
-/// A single GET; upstream has no limit here either, but nobody waits longer than that for the answer to one.
-const GET: Duration = Duration::from_secs(30);
+/// The response may take as long as an exec hook; only connecting is limited.
+const CONNECT: Duration = Duration::from_secs(30);
 
 /// Runs a hook to its end.
 pub(super) async fn run(
@@ -39,7 +39,7 @@ pub(super) async fn run(
     }
     if let Some(get) = &handler.http_get {
         let target = http::Target::of(get, container, ip).map_err(|error| error.to_string())?;
-        return http::get(&target, GET).await;
+        return http::get(&target, CONNECT).await;
     }
     if let Some(sleep) = &handler.sleep {
         tokio::time::sleep(Duration::from_secs(sleep.seconds.max(0).unsigned_abs())).await;
@@ -49,7 +49,7 @@ pub(super) async fn run(
         let host = tcp.host.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| ip.to_owned());
         let port = crate::probe::port(&tcp.port, container).map_err(|error| error.to_string())?;
         let check = Check::Tcp(host, port);
-        return check.run(cri, container_id, GET).await.map_err(|failure| format!("{failure:?}"));
+        return check.run(cri, container_id, CONNECT).await.map_err(|failure| format!("{failure:?}"));
     }
     Err(format!("invalid handler: {handler:?}"))
 }

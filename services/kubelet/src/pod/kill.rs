@@ -6,9 +6,16 @@ use super::{MINIMUM_GRACE_SECONDS, hooks};
 use crate::cri::state::{ContainerState, PodState};
 use crate::error::Result;
 use crate::host::Host;
+use futures::FutureExt as _;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Lifecycle, Pod};
 use std::time::{Duration, Instant};
+
+#[derive(Clone, Copy)]
+struct GracePeriod {
+    started: Instant,
+    seconds: i64,
+}
 
 /// Stops one container.
 pub(super) async fn container(
@@ -20,13 +27,27 @@ pub(super) async fn container(
     reason: KillReason,
     grace_override: Option<i64>,
 ) -> Result<()> {
+    let grace = pre_stop(host, pod, run, ip, message, reason, grace_override).await;
+    terminate(host, run, grace).await
+}
+
+/// Begins a container's grace period and runs its preStop hook.
+async fn pre_stop(
+    host: &Host,
+    pod: &Pod,
+    run: &ContainerState,
+    ip: &str,
+    message: Option<String>,
+    reason: KillReason,
+    grace_override: Option<i64>,
+) -> GracePeriod {
     let spec = spec_of(pod, run);
-    let mut grace = grace_override.unwrap_or_else(|| grace_of(pod, &spec, run, reason));
+    let started = Instant::now();
+    let grace = grace_override.unwrap_or_else(|| grace_of(pod, &spec, run, reason));
     let message = message.unwrap_or_else(|| format!("Stopping container {}", run.name));
     host.api.events.pod(pod, Some(&run.name), false, "Killing", message);
     let pre_stop = spec.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref());
     if let Some(handler) = pre_stop.filter(|_| grace > 0) {
-        let started = Instant::now();
         let hook = hooks::run(&host.cri, &spec, &run.id, ip, handler);
         match tokio::time::timeout(Duration::from_secs(grace.unsigned_abs()), hook).await {
             Ok(Ok(())) => {}
@@ -36,9 +57,14 @@ pub(super) async fn container(
             }
             Err(_) => tracing::info!(container = run.name, "the preStop hook did not end in the grace period"),
         }
-        grace -= i64::try_from(started.elapsed().as_secs()).unwrap_or(grace);
     }
-    match host.cri.stop_container(&run.id, grace.max(MINIMUM_GRACE_SECONDS)).await {
+    GracePeriod { started, seconds: grace }
+}
+
+/// Sends the stop signal, and SIGKILL at the end of the grace period.
+async fn terminate(host: &Host, run: &ContainerState, grace: GracePeriod) -> Result<()> {
+    let elapsed = i64::try_from(grace.started.elapsed().as_secs()).unwrap_or(i64::MAX);
+    match host.cri.stop_container(&run.id, grace.seconds.saturating_sub(elapsed).max(MINIMUM_GRACE_SECONDS)).await {
         Err(error) if error.is_not_found() => Ok(()),
         other => other,
     }
@@ -79,12 +105,9 @@ fn grace_of(pod: &Pod, spec: &Container, run: &ContainerState, reason: KillReaso
 }
 
 /// Stops everything in a Pod: containers, then sidecars from the last to the first, then the sandboxes.
+/// All preStop hooks start at once, so that a sidecar can begin to drain; only its stop signal waits for its turn.
 pub(super) async fn pod(host: &Host, pod: &Pod, state: &PodState, grace_override: Option<i64>) -> Result<()> {
     let ip = state.ips().first().cloned().unwrap_or_default();
-    let started = Instant::now();
-    let left = |grace: Option<i64>| {
-        grace.map(|grace| (grace - i64::try_from(started.elapsed().as_secs()).unwrap_or(grace)).max(1))
-    };
     let sidecar_names: Vec<&str> = view::init_containers(pod)
         .iter()
         .filter(|container| view::is_sidecar(container))
@@ -92,17 +115,20 @@ pub(super) async fn pod(host: &Host, pod: &Pod, state: &PodState, grace_override
         .collect();
     let (sidecars, others): (Vec<_>, Vec<_>) =
         state.alive().partition(|run| sidecar_names.contains(&run.name.as_str()));
-    let stopped =
-        join_all(others.iter().map(|run| container(host, pod, run, &ip, None, KillReason::Other, grace_override)))
-            .await;
-    let mut failed = stopped.into_iter().find_map(Result::err);
+    let stop_others =
+        join_all(others.iter().map(|run| container(host, pod, run, &ip, None, KillReason::Other, grace_override)));
+    let mut turn = stop_others.map(|stopped| stopped.into_iter().find_map(Result::err)).boxed();
     for name in sidecar_names.iter().rev() {
         for run in sidecars.iter().filter(|run| run.name == *name) {
-            let grace = left(grace_override.or(Some(view::grace_seconds(pod))));
-            let stopped = container(host, pod, run, &ip, None, KillReason::Other, grace).await;
-            failed = failed.or(stopped.err());
+            let hook = pre_stop(host, pod, run, &ip, None, KillReason::Other, grace_override);
+            let stop = async move {
+                let (failed, grace) = tokio::join!(turn, hook);
+                failed.or(terminate(host, run, grace).await.err())
+            };
+            turn = stop.boxed();
         }
     }
+    let failed = turn.await;
     if let Some(error) = failed {
         host.api.events.pod(pod, None, true, "FailedKillPod", format!("error killing pod: {error}"));
         return Err(error);

@@ -1,18 +1,19 @@
 //! GET, for probes and lifecycle hooks.
 
 use super::check::{Failure, connect, port};
+use super::tls;
 use crate::error::{Error, Result};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction};
-use rustls_pki_types::ServerName;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use trireme_service::tls;
 
 const MAX_BODY: usize = 10 << 10;
 const MAX_REDIRECTS: usize = 10;
+const PROBE_AGENT: &str = "kube-probe/1.37";
+const HOOK_AGENT: &str = "kube-lifecycle/1.37";
 
 /// Where to GET.
 #[derive(Debug, Clone)]
@@ -45,30 +46,47 @@ pub async fn probe(target: &Target, timeout: Duration) -> Result<(), Failure> {
             target.url
         ))
     };
-    tokio::time::timeout(timeout, follow(target, timeout)).await.unwrap_or_else(|_| Err(late()))
+    match tokio::time::timeout(timeout, follow(target, PROBE_AGENT, timeout)).await.map_err(|_| late())? {
+        Ok(200..=399) => Ok(()),
+        Ok(code) => Err(Failure::Failed(format!("HTTP probe failed with statuscode: {code}"))),
+        Err(error) => Err(Failure::Failed(error)),
+    }
 }
 
-/// For hooks: the status code does not matter more than that it is one of success.
+/// The request of a lifecycle hook, which succeeds with any status code. `timeout` limits only connecting.
+///
+/// As upstream, an HTTPS hook whose server speaks plain HTTP is repeated without TLS and without its credentials.
 pub async fn get(target: &Target, timeout: Duration) -> Result<(), String> {
-    probe(target, timeout).await.map_err(|failure| match failure {
-        Failure::Failed(text) | Failure::Errored(text) => text,
-    })
+    let Err(error) = follow(target, HOOK_AGENT, timeout).await else { return Ok(()) };
+    let mut plain = target.clone();
+    if !error.ends_with(tls::PLAIN_HTTP) || plain.url.set_scheme("http").is_err() {
+        return Err(error);
+    }
+    let _ = plain.url.set_port(target.url.port_or_known_default());
+    plain.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("authorization"));
+    follow(&plain, HOOK_AGENT, timeout).await.map(drop).map_err(|_| error)
 }
 
-async fn follow(target: &Target, timeout: Duration) -> Result<(), Failure> {
+/// The status code after redirects on the same host.
+async fn follow(target: &Target, agent: &str, timeout: Duration) -> Result<u16, String> {
+    let mut headers = target.headers.clone();
+    for (name, default) in [("User-Agent", agent), ("Accept", "*/*")] {
+        if !headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name)) {
+            headers.push((name.to_owned(), default.to_owned()));
+        }
+        // An empty value removes the default.
+        headers.retain(|(given, value)| !(given.eq_ignore_ascii_case(name) && value.is_empty()));
+    }
     let mut url = target.url.clone();
     for _ in 0..MAX_REDIRECTS {
-        let (status, location) = once(&url, &target.headers, timeout)
-            .await
-            .map_err(|error| Failure::Failed(format!("Get \"{url}\": {error}")))?;
-        let next = location.and_then(|location| url.join(&location).ok());
-        match (status.as_u16(), next) {
+        let (status, location) =
+            once(&url, &headers, timeout).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
+        match (status.as_u16(), location.and_then(|location| url.join(&location).ok())) {
             (301 | 302 | 303 | 307 | 308, Some(next)) if next.host_str() == target.url.host_str() => url = next,
-            (200..=399, _) => return Ok(()),
-            (code, _) => return Err(Failure::Failed(format!("HTTP probe failed with statuscode: {code}"))),
+            (code, _) => return Ok(code),
         }
     }
-    Err(Failure::Failed(format!("Get \"{url}\": stopped after {MAX_REDIRECTS} redirects")))
+    Err(format!("Get \"{url}\": stopped after {MAX_REDIRECTS} redirects"))
 }
 
 async fn once(
@@ -82,11 +100,7 @@ async fn once(
     if url.scheme() != "https" {
         return exchange(TokioIo::new(stream), url, headers).await;
     }
-    let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-    // A probe asks whether the container answers, not who it is.
-    let config = tls::insecure_client_config(None, &[]).map_err(|error| error.to_string())?;
-    let stream = tokio_rustls::TlsConnector::from(config).connect(name, stream).await;
-    exchange(TokioIo::new(stream.map_err(|error| error.to_string())?), url, headers).await
+    exchange(TokioIo::new(tls::handshake(host, stream).await?), url, headers).await
 }
 
 async fn exchange<S>(
@@ -103,12 +117,6 @@ where
     let named = |name: &str| headers.iter().any(|(known, _)| known.eq_ignore_ascii_case(name));
     if !named("host") {
         request = request.header("Host", &url[url::Position::BeforeHost..url::Position::AfterPort]);
-    }
-    if !named("user-agent") {
-        request = request.header("User-Agent", "kube-probe/1.37");
-    }
-    if !named("accept") {
-        request = request.header("Accept", "*/*");
     }
     for (name, value) in headers {
         request = request.header(name, value);
@@ -145,6 +153,18 @@ mod tests {
 
     fn target(port: u16) -> Target {
         Target { url: format!("http://127.0.0.1:{port}/x").parse().unwrap(), headers: Vec::new() }
+    }
+
+    #[tokio::test]
+    async fn a_hook_fails_only_without_a_response() {
+        const NOT_FOUND: &str = "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n";
+        let timeout = Duration::from_secs(5);
+        let port = serve(&[NOT_FOUND; 3]).await;
+        assert_eq!(get(&target(port), timeout).await, Ok(()));
+        let mut https = target(port);
+        https.url.set_scheme("https").unwrap();
+        assert_eq!(get(&https, timeout).await, Ok(()), "falls back to plain HTTP");
+        get(&target(port), timeout).await.unwrap_err();
     }
 
     #[tokio::test]

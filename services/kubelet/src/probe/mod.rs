@@ -5,6 +5,7 @@
 
 mod check;
 pub mod http;
+mod tls;
 mod watcher;
 
 pub(crate) use check::port;
