@@ -221,4 +221,46 @@ mod pod_lifecycle {
         }
         Ok(())
     }
+
+    const RESIZABLE: &str = "
+  containers:
+  - name: c
+    image: trireme.local/echo:1
+    resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {cpu: 200m, memory: 64Mi}}
+    resizePolicy: [{resourceName: cpu, restartPolicy: RestartContainer}]
+";
+
+    #[test]
+    fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
+        const STATUS: &str = ".status.containerStatuses[0]";
+        const ERROR: &str = r#".status.conditions[?(@.type=="PodResizeInProgress")].reason"#;
+        let cluster = Cluster::up(Options::new(""))?;
+        let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+        let resize = |resources: &str| {
+            let patch = format!(r#"{{"spec":{{"containers":[{{"name":"c","resources":{resources}}}]}}}}"#);
+            kubectl(&format!("patch pod app --subresource=resize --patch={patch}"))
+        };
+        let limit = || {
+            let cat = |file| kubectl(&format!("exec app -- /echo cat /sys/fs/cgroup/{file}"));
+            cat("memory.max").or_else(|_| cat("memory/memory.limit_in_bytes"))
+        };
+        cluster.apply(&pod("app", RESIZABLE))?;
+        wait_ready(&cluster, "app")?;
+        for mebibytes in [128, 48] {
+            resize(&format!(r#"{{"limits":{{"memory":"{mebibytes}Mi"}}}}"#))?;
+            wait(&cluster, "app", &format!("{STATUS}.resources.limits.memory"), &format!("{mebibytes}Mi"))?;
+            assert_eq!(limit()?, format!("{}\n", mebibytes << 20));
+        }
+
+        resize(r#"{"requests":{"memory":"8Ki"},"limits":{"memory":"8Ki"}}"#)?;
+        wait(&cluster, "app", ERROR, "Error")?;
+        wait(&cluster, "app", &format!("{STATUS}.resources.limits.memory"), "48Mi")?;
+        wait(&cluster, "app", &format!("{STATUS}.restartCount"), "0")?;
+
+        resize(r#"{"limits":{"cpu":"400m","memory":"48Mi"}}"#)?;
+        wait(&cluster, "app", &format!("{STATUS}.restartCount"), "1")?;
+        wait(&cluster, "app", &format!("{STATUS}.resources.limits.cpu"), "400m")?;
+        assert!(!kubectl("get pod app -o jsonpath={.status.conditions[*].type}")?.contains("Resize"));
+        Ok(())
+    }
 }

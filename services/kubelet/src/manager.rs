@@ -3,7 +3,7 @@
 //! It alone decides what a Pod's worker is to want ([`Desired`]); workers alone touch the runtime. Once all sources have
 //! been read, what the runtime has and no source knows is given to a worker too, which stops it.
 
-use crate::admission;
+use crate::admission::{self, resize};
 use crate::cri::names;
 use crate::host::Host;
 use crate::mirror::{self, Mirrors, key};
@@ -84,6 +84,8 @@ struct Entry {
     finished: Option<Instant>,
     /// Wanted again while it is being stopped.
     again: Option<Arc<Pod>>,
+    /// The Pod as the API has it, while its resize is not granted.
+    resized: Option<Arc<Pod>>,
 }
 
 /// The actor.
@@ -243,6 +245,7 @@ impl Handler<Orphans> for Manager {
                     gone: true,
                     rejected: None,
                     mirror: None,
+                    resize_pending: None,
                 });
             }
         }
@@ -337,24 +340,56 @@ impl Manager {
                 entry.again = Some(pod);
                 return;
             }
-            entry.desired.send_modify(|desired| {
-                desired.pod = pod;
-                desired.cause = cause;
-            });
-            entry.wake();
+            self.allocate(pod, Some(cause));
             return;
         }
-        let others: Vec<Arc<Pod>> = self
-            .entries
-            .values()
-            .filter(|entry| entry.finished.is_none())
-            .map(|entry| entry.desired.borrow().clone())
-            .filter(|desired| desired.rejected.is_none())
-            .map(|desired| desired.pod)
-            .collect();
         let mirror = view::is_static(&pod).then(|| self.mirrors.get(&key(&pod)).cloned()).flatten();
-        let rejected = admission::verdict(&pod, &others, self.host.place());
-        self.employ(Desired { pod, cause, gone: false, rejected, mirror });
+        // A resize from before this kubelet started is decided once all Pods are known.
+        let (pod, resized) = match resize::as_reported(&pod) {
+            Some(reported) => (Arc::new(reported), Some(pod)),
+            None => (pod, None),
+        };
+        let rejected = admission::verdict(&pod, &self.admitted_except(&uid), self.host.place());
+        self.employ(Desired { pod, cause, gone: false, rejected, mirror, resize_pending: None });
+        if let Some(entry) = self.entries.get_mut(&uid) {
+            entry.resized = resized;
+        }
+    }
+
+    /// The Pods that hold resources, with what is allocated to them.
+    fn admitted_except(&self, uid: &str) -> Vec<Arc<Pod>> {
+        let others = self.entries.iter().filter(|(other, entry)| *other != uid && entry.finished.is_none());
+        let desired = others.map(|(_, entry)| entry.desired.borrow());
+        desired.filter(|desired| desired.rejected.is_none()).map(|desired| desired.pod.clone()).collect()
+    }
+
+    /// Gives a Pod's new version to its worker: with its new resources if they fit, otherwise with the old ones.
+    /// A retry has no `cause`.
+    fn allocate(&mut self, wanted: Arc<Pod>, cause: Option<Cause>) {
+        let others = self.admitted_except(view::uid(&wanted));
+        let Some(entry) = self.entries.get_mut(view::uid(&wanted)) else { return };
+        let before = entry.desired.borrow().clone();
+        let pending = resize::admit(&wanted, &before.pod, &others, &self.host.machine.allocatable).err();
+        if cause.is_none() && pending.is_some() && pending == before.resize_pending {
+            return;
+        }
+        if let Some(pending) = pending.as_ref().filter(|_| pending != before.resize_pending) {
+            let reason = if pending.reason == "Deferred" { "ResizeDeferred" } else { "ResizeInfeasible" };
+            self.host.api.events.pod(&wanted, None, true, reason, pending.message.clone());
+        }
+        entry.resized = pending.is_some().then(|| wanted.clone());
+        entry.desired.send_modify(|desired| {
+            desired.pod =
+                if pending.is_some() { Arc::new(resize::with_resources_of(&wanted, &before.pod)) } else { wanted };
+            desired.resize_pending = pending;
+            desired.cause = cause.unwrap_or(before.cause);
+        });
+        entry.wake();
+    }
+
+    fn retry_resizes(&mut self) {
+        let pending: Vec<Arc<Pod>> = self.entries.values().filter_map(|entry| entry.resized.clone()).collect();
+        pending.into_iter().for_each(|pod| self.allocate(pod, None));
     }
 
     fn employ(&mut self, desired: Desired) {
@@ -374,7 +409,7 @@ impl Manager {
             });
         });
         let worker = worker::spawn(&name, self.host.clone(), receiver, farewell);
-        self.entries.insert(uid, Entry { desired: sender, worker, finished: None, again: None });
+        self.entries.insert(uid, Entry { desired: sender, worker, finished: None, again: None, resized: None });
     }
 
     fn forget(&mut self, uid: &str, cause: Cause) {
@@ -442,6 +477,7 @@ impl Manager {
         if !(self.api_ready && self.files_ready) || self.searching {
             return;
         }
+        self.retry_resizes();
         self.mirror(ctx);
         self.searching = true;
         let cri = self.host.cri.clone();

@@ -2,6 +2,7 @@
 //! asks to be confined in a way that this node can't do is refused, as upstream does: it would run less confined.
 
 pub mod apparmor;
+pub mod resize;
 pub mod sysctls;
 
 use crate::host::Allocatable;

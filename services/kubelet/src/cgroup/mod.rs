@@ -113,10 +113,15 @@ impl Cgroups {
 
     /// Makes the cgroup of a Pod, or sets its limits anew.
     pub fn make(&self, pod: &Pod) -> Result<()> {
+        self.set_limits(pod, &resources::pod_limits(pod))
+    }
+
+    /// Like [`Self::make`], with other limits than those of the spec. A limit that is `None` is left as it is.
+    pub(crate) fn set_limits(&self, pod: &Pod, limits: &PodLimits) -> Result<()> {
         if self.driver == Driver::Systemd {
             return Ok(());
         }
-        self.hierarchy.make(&self.path(qos::class(pod), view::uid(pod)), &resources::pod_limits(pod))
+        self.hierarchy.make(&self.path(qos::class(pod), view::uid(pod)), limits)
     }
 
     /// Removes the cgroup of a Pod that was stopped.

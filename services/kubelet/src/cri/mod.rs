@@ -256,6 +256,18 @@ impl Cri {
         self.traced("StopContainer", limit, span, call).await.map(|_| ())
     }
 
+    /// Changes the resources of a running container.
+    pub async fn update_container_resources(&self, id: &str, resources: pb::LinuxContainerResources) -> Result<()> {
+        let request = pb::UpdateContainerResourcesRequest {
+            container_id: id.to_owned(),
+            linux: Some(resources),
+            ..Default::default()
+        };
+        let span = transport::span("cri.UpdateContainerResources");
+        let call = async { self.services.runtime().update_container_resources(transport::carry(request)).await };
+        self.traced("UpdateContainerResources", CALL, span, call).await.map(drop)
+    }
+
     /// Removes a stopped container.
     pub async fn remove_container(&self, id: &str) -> Result<()> {
         let request = pb::RemoveContainerRequest { container_id: id.to_owned() };

@@ -64,6 +64,29 @@ pub struct ContainerState {
     pub annotated: Annotated,
     /// Its mounts: (path in the container, path on the host).
     pub mounts: Vec<(String, String)>,
+    /// Its current resources. containerd reports them since 1.6.9.
+    pub enforced: Option<Enforced>,
+}
+
+/// The settings of a container's cgroup that a resize changes. A limit of 0 is none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Enforced {
+    /// From the CPU request.
+    pub cpu_shares: i64,
+    /// From the CPU limit.
+    pub cpu_quota: i64,
+    /// In bytes.
+    pub memory_limit: i64,
+}
+
+impl From<&pb::LinuxContainerResources> for Enforced {
+    fn from(resources: &pb::LinuxContainerResources) -> Self {
+        Self {
+            cpu_shares: resources.cpu_shares,
+            cpu_quota: resources.cpu_quota.max(0),
+            memory_limit: resources.memory_limit_in_bytes.max(0),
+        }
+    }
 }
 
 /// One sandbox of the Pod.
@@ -190,6 +213,7 @@ fn container(status: pb::ContainerStatus, sandbox_id: String) -> ContainerState 
         log_path: status.log_path,
         annotated,
         mounts: status.mounts.into_iter().map(|mount| (mount.container_path, mount.host_path)).collect(),
+        enforced: status.resources.and_then(|resources| resources.linux).as_ref().map(Enforced::from),
         id: status.id,
     }
 }

@@ -1,12 +1,17 @@
 //! The conditions of a Pod that its kubelet owns.
 
 use super::plan::judge_sandbox;
+use super::resize;
 use super::status::{Inputs, time};
 use super::view::{self, spec};
+use crate::admission::resize::Pending;
 use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition, PodStatus};
 
 /// Types that nobody but the kubelet writes.
 pub const OWNED: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
+
+/// Types that only the kubelet writes, and removes once a resize is done.
+pub(super) const RESIZE: [&str; 2] = [resize::PENDING, resize::IN_PROGRESS];
 
 struct Verdict {
     type_: &'static str,
@@ -28,8 +33,7 @@ impl Verdict {
 /// All conditions of a status whose containers and phase are already filled in; those of others are kept.
 pub fn generate(inputs: &Inputs<'_>, status: &PodStatus) -> Vec<PodCondition> {
     let known = inputs.pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    let mut all: Vec<PodCondition> =
-        known.into_iter().filter(|condition| !OWNED.contains(&condition.type_.as_str())).collect();
+    let mut all: Vec<PodCondition> = known.into_iter().filter(|condition| !is_ours(condition)).collect();
     // Set by this kubelet once, when it evicts.
     let before = inputs.previous.conditions.as_deref().unwrap_or_default();
     if let Some(disruption) = before.iter().find(|condition| condition.type_ == "DisruptionTarget")
@@ -45,6 +49,23 @@ pub fn generate(inputs: &Inputs<'_>, status: &PodStatus) -> Vec<PodCondition> {
         all.push(condition(inputs, verdict));
     }
     all
+}
+
+/// Whether the kubelet writes conditions of this type.
+pub(super) fn is_ours(condition: &PodCondition) -> bool {
+    OWNED.iter().chain(&RESIZE).any(|type_| condition.type_ == *type_)
+}
+
+/// The conditions of a resize that is not finished. `error` is why the last attempt to apply it failed.
+pub(super) fn of_resize(inputs: &Inputs<'_>, pending: Option<&Pending>, error: Option<&str>) -> Vec<PodCondition> {
+    let holds = |type_, reason, message: &str| Verdict { type_, status: true, reason, message: message.to_owned() };
+    let pending = pending.map(|pending| holds(resize::PENDING, pending.reason, &pending.message));
+    let in_progress = match error {
+        Some(error) => Some(holds(resize::IN_PROGRESS, "Error", error)),
+        None if resize::outdated_containers(inputs.pod, inputs.state).is_empty() => None,
+        None => Some(holds(resize::IN_PROGRESS, "", "")),
+    };
+    pending.into_iter().chain(in_progress).map(|verdict| condition(inputs, verdict)).collect()
 }
 
 /// A condition's time is that of its last change of status.

@@ -22,6 +22,8 @@ pub mod plan;
 pub mod pulled;
 pub mod qos;
 pub mod report;
+mod resize;
+mod resizer;
 pub mod resources;
 pub mod restart;
 pub mod sandbox;

@@ -3,8 +3,8 @@
 //! Nothing here waits, asks or writes. [`plan`] may be called at any time with the same result; the worker performs
 //! the actions, looks again, and plans again (level-triggered).
 
-use super::restart;
 use super::view::{self, spec};
+use super::{resize, restart};
 use crate::cri::names::container_hash;
 use crate::cri::state::{ContainerState, PodState, Stage};
 use crate::probe::Results;
@@ -103,6 +103,7 @@ pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
             plan.start_ephemeral.push(index);
         }
     }
+    plan_sidecar_resizes(pod, state, &mut plan);
     if !plan_init(pod, state, probes, &mut plan) || plan.kill_pod {
         return plan;
     }
@@ -182,6 +183,8 @@ fn verdict_on_running(
     };
     let (message, reason, restart) = if has_changed(container, latest) {
         (format!("Container {name} definition changed"), KillReason::Other, true)
+    } else if resize::needs_restart(pod, container, latest) {
+        (format!("Container {name} resize requires restart"), KillReason::Other, true)
     } else if probes.liveness(&latest.id) == Some(false) {
         (format!("Container {name} failed liveness probe"), KillReason::LivenessProbe, restarts)
     } else if probes.startup(&latest.id) == Some(false) {
@@ -191,6 +194,17 @@ fn verdict_on_running(
     };
     let message = if restart { format!("{message}, will be restarted") } else { message };
     Some(RunningVerdict { kill: Kill { id: latest.id.clone(), name: name.clone(), message, reason }, restart })
+}
+
+fn plan_sidecar_resizes(pod: &Pod, state: &PodState, plan: &mut Plan) {
+    for (index, container) in view::init_containers(pod).iter().enumerate() {
+        if let Some(run) = state.active(&container.name).filter(|run| resize::needs_restart(pod, container, run)) {
+            let (id, name) = (run.id.clone(), container.name.clone());
+            let message = format!("Container {name} resize requires restart");
+            plan.kill.push(Kill { id, name, message, reason: KillReason::Other });
+            plan.start_init.push(index);
+        }
+    }
 }
 
 fn has_changed(container: &Container, latest: &ContainerState) -> bool {

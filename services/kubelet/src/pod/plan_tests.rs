@@ -40,6 +40,7 @@ fn run(name: &str, stage: Stage, exit_code: i32) -> ContainerState {
         log_path: String::new(),
         annotated: Annotated::default(),
         mounts: Vec::new(),
+        enforced: None,
     }
 }
 

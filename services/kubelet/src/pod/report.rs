@@ -3,7 +3,7 @@
 //! A Pod's worker must not wait for the API server: a container is restarted though the whole control plane is down. So
 //! this actor keeps, for each Pod, the newest status that was not yet written, and writes one at a time a Pod until it is.
 
-use super::conditions::OWNED;
+use super::conditions::{RESIZE, is_ours};
 use super::sync::Desired;
 use super::view;
 use super::written::Written;
@@ -210,8 +210,12 @@ fn patch(uid: &str, status: &PodStatus) -> Value {
             }
         }
         // Those of others keep their place and are not written.
-        let ours = conditions.iter().filter(|condition| OWNED.contains(&condition.type_.as_str()));
-        fields.insert("conditions".into(), ours.map(condition).collect());
+        let ours = conditions.iter().filter(|condition| is_ours(condition)).map(condition);
+        // Only a Pod whose spec has changed can have had a resize.
+        let was_changed = status.observed_generation.is_some_and(|generation| generation > 1);
+        let finished = RESIZE.iter().filter(|type_| was_changed && !conditions.iter().any(|one| one.type_ == **type_));
+        let deletions = finished.map(|type_| json!({"type": type_, "$patch": "delete"}));
+        fields.insert("conditions".into(), ours.chain(deletions).collect());
         let order: Value = conditions.iter().map(|condition| json!({"type": condition.type_})).collect();
         fields.insert("$setElementOrder/conditions".into(), order);
     }

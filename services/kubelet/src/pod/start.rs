@@ -159,6 +159,7 @@ async fn post_start(
         log_path: String::new(),
         annotated: crate::cri::names::Annotated::default(),
         mounts: Vec::new(),
+        enforced: None,
     };
     let why = Some("FailedPostStartHook".to_owned());
     if let Err(error) = kill::container(host, pod, &run, ip, why, KillReason::Other, None).await {

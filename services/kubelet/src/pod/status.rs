@@ -1,13 +1,13 @@
 //! The status of a Pod, from what the runtime has: pure, and field by field what upstream's kubelet reports.
 
 use super::conditions;
-use super::restart;
 use super::view::{self, Role, spec};
+use super::{resize, restart};
 use crate::cri::state::{ContainerState as Observed, PodState, Stage};
 use crate::probe::Results;
 use k8s_openapi::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    HostIP, Pod, PodIP, PodStatus, VolumeMountStatus,
+    HostIP, Pod, PodIP, PodStatus, ResourceRequirements, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -280,7 +280,7 @@ fn from_run(
         container_id: Some(container_id(inputs, run)),
         restart_count: i32::try_from(run.annotated.restart_count).unwrap_or(i32::MAX),
         state: Some(state_of(inputs, run)),
-        resources: container.resources.clone(),
+        resources: resources_in_force(inputs, container, run, old),
         allocated_resources: container.resources.as_ref().and_then(|resources| resources.requests.clone()),
         ..ContainerStatus::default()
     };
@@ -298,6 +298,25 @@ fn from_run(
         status.restart_count = old.restart_count + 1;
     }
     status
+}
+
+/// The allocated resources, unless the container still runs with those reported before.
+///
+/// If the runtime does not report a running container's resources, there are none: the API server then rejects resizes.
+fn resources_in_force(
+    inputs: &Inputs<'_>,
+    container: &Container,
+    run: &Observed,
+    old: Option<&ContainerStatus>,
+) -> Option<ResourceRequirements> {
+    if run.stage == Stage::Running && run.enforced.is_none() {
+        return None;
+    }
+    let is_ephemeral = || spec(inputs.pod).ephemeral_containers.iter().flatten().any(|one| one.name == container.name);
+    if resize::outdated(inputs.pod, container, run).is_empty() || is_ephemeral() {
+        return container.resources.clone();
+    }
+    old.and_then(|old| old.resources.clone())
 }
 
 fn state_of(inputs: &Inputs<'_>, run: &Observed) -> ContainerState {

@@ -28,6 +28,7 @@ fn run(name: &str, id: &str, stage: Stage, exit_code: i32) -> Observed {
         log_path: String::new(),
         annotated: Annotated::default(),
         mounts: Vec::new(),
+        enforced: None,
     }
 }
 

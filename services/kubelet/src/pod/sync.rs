@@ -5,9 +5,11 @@
 
 use super::act::Executor;
 use super::plan::{self, Plan};
+use super::resizer::Resizer;
 use super::tracker::{Circumstances, PodFailure, StatusTracker, observe};
 use super::view;
-use super::{deadline, gc};
+use super::{deadline, gc, resize};
+use crate::admission::resize::Pending;
 use crate::cri::state::PodState;
 use crate::error::Result;
 use crate::host::Host;
@@ -33,6 +35,8 @@ pub struct Desired {
     pub rejected: Option<(String, String)>,
     /// Of a static Pod: what shows it in the API.
     pub mirror: Option<Arc<Pod>>,
+    /// Set while a resize is not granted; `pod` then has the resources from before it.
+    pub resize_pending: Option<Pending>,
 }
 
 impl Desired {
@@ -74,6 +78,7 @@ impl Next {
 
 /// Without any news a Pod is looked at this often: volumes are renewed, and what was missed is found.
 const RESYNC: Duration = Duration::from_secs(60);
+const RESIZE_RETRY: Duration = Duration::from_secs(5);
 /// While an init container runs that has just started, it is looked at after a part of the time that it runs already,
 /// but not more and not less often than this.
 const SOON: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(250));
@@ -87,6 +92,7 @@ pub struct Life {
     pub(super) course: Course,
     pub(super) executor: Executor,
     pub(super) tracker: StatusTracker,
+    resizer: Resizer,
     stumbles: u32,
 }
 
@@ -94,7 +100,15 @@ impl Life {
     /// The life of a Pod that this process has not seen before; the runtime may well have.
     pub fn new(host: Arc<Host>, desired: watch::Receiver<Desired>) -> Self {
         let tracker = StatusTracker::new(host.clone(), &desired.borrow());
-        Self { executor: Executor::new(host.clone()), tracker, host, desired, course: Course::Running, stumbles: 0 }
+        Self {
+            executor: Executor::new(host.clone()),
+            tracker,
+            resizer: Resizer::default(),
+            host,
+            desired,
+            course: Course::Running,
+            stumbles: 0,
+        }
     }
 
     /// Where the worker publishes probe results and wake-ups that arrive during a sync.
@@ -160,8 +174,9 @@ impl Life {
             return Ok(Next::AT_ONCE);
         }
         let mut state = observe(&self.host, pod).await?;
-        let mut plan = plan::plan(pod, &state, &self.tracker.probes.borrow());
         let mut next = Next { after: deadline::remaining(pod, self.start_time()), finished: false };
+        self.resize(pod, &mut state, &mut next).await?;
+        let mut plan = plan::plan(pod, &state, &self.tracker.probes.borrow());
         self.executor.hold_back(pod, &state, &mut plan, &mut next);
         let failures = self.executor.failures.clone();
         let given = Circumstances { failures: &failures, ..given };
@@ -189,6 +204,22 @@ impl Life {
             next.sooner((age / 4).clamp(SOON.0, SOON.1));
         }
         Ok(next)
+    }
+
+    /// Applies a granted resize. A failure is reported and retried, and holds up nothing else.
+    async fn resize(&mut self, pod: &Arc<Pod>, state: &mut PodState, next: &mut Next) -> Result<()> {
+        let error = self.resizer.apply(&self.host, pod, state).await.err().map(|error| error.to_string());
+        if let Some(error) = &error {
+            next.sooner(RESIZE_RETRY);
+            if self.tracker.resize_error.is_none() {
+                self.host.api.events.pod(pod, None, true, "ResizeError", format!("Pod resize error: {error}"));
+            }
+        }
+        self.tracker.resize_error = error;
+        if !resize::outdated_containers(pod, state).is_empty() {
+            *state = observe(&self.host, pod).await?;
+        }
+        Ok(())
     }
 
     /// Why the Pod must be stopped although its containers could keep running.

@@ -95,6 +95,7 @@ pub(super) fn ended(mounts: &[&Path]) -> PodState {
             ..crate::cri::names::Annotated::default()
         },
         mounts: mounts.iter().map(|file| (at.to_owned(), file.to_string_lossy().into_owned())).collect(),
+        enforced: None,
     };
     PodState { sandboxes: Vec::new(), containers: vec![run] }
 }

@@ -39,6 +39,8 @@ pub(super) struct StatusTracker {
     pub(super) probes: watch::Sender<Results>,
     /// Why the kubelet is stopping the Pod. It then ends as Failed, whatever its containers exit with.
     pub(super) failure: Option<PodFailure>,
+    /// Why the last attempt to resize the Pod failed.
+    pub(super) resize_error: Option<String>,
     written: Written,
 }
 
@@ -55,6 +57,7 @@ impl StatusTracker {
             watchers: Watchers::observed_by(host.stats.probe_observer()),
             probes: watch::Sender::default(),
             failure: None,
+            resize_error: None,
             written: Written::default(),
             previous,
             host,
@@ -69,17 +72,25 @@ impl StatusTracker {
             message: Some(failure.message.clone()),
             ..self.previous.clone()
         });
-        status::generate(&Inputs {
+        let probes = self.probes.borrow();
+        let inputs = Inputs {
             pod: &given.desired.pod,
             state,
             previous: failed.as_ref().unwrap_or(&self.previous),
             failures: given.failures,
-            probes: &self.probes.borrow(),
+            probes: &probes,
             terminal: given.stopping,
             node_ips: &self.host.machine.ips,
             runtime_name: &self.host.cri.identity().name,
             now: Timestamp::now(),
-        })
+        };
+        let mut status = status::generate(&inputs);
+        if !given.stopping {
+            let resize =
+                conditions::of_resize(&inputs, given.desired.resize_pending.as_ref(), self.resize_error.as_deref());
+            status.conditions.get_or_insert_default().extend(resize);
+        }
+        status
     }
 
     /// Reports the status, and starts and stops probes to match.

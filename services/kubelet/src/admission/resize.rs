@@ -1,0 +1,103 @@
+//! Admission of in-place resizes.
+//!
+//! A Pod's worker gets the Pod with the resources that are allocated to it. They differ from the spec while a resize is
+//! pending. The status is the record of the allocation, so it survives a restart of the kubelet.
+
+use crate::host::Allocatable;
+use crate::pod::resources::pod_request;
+use crate::pod::view::{self, spec};
+use k8s_openapi::api::core::v1::{Container, Pod};
+use std::sync::Arc;
+
+/// Why a resize is not granted: the reason and message of the condition `PodResizePending`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pending {
+    /// `Deferred` if it may fit later, otherwise `Infeasible`.
+    pub reason: &'static str,
+    /// The resource that is short.
+    pub message: String,
+}
+
+/// Decides whether the requests of `wanted` fit beside the other Pods. A request that does not grow always fits.
+pub(crate) fn admit(wanted: &Pod, allocated: &Pod, others: &[Arc<Pod>], node: &Allocatable) -> Result<(), Pending> {
+    let resources = [("memory", false, node.memory), ("cpu", true, node.milli_cpu)];
+    let growing = resources.into_iter().filter(|(_, cpu, _)| pod_request(wanted, *cpu) > pod_request(allocated, *cpu));
+    let mut outcome = Ok(());
+    for (name, cpu, capacity) in growing {
+        let requested = pod_request(wanted, cpu);
+        let active = others.iter().filter(|other| !view::is_terminal_phase(view::phase(other)));
+        let used: i64 = active.map(|other| pod_request(other, cpu)).sum();
+        if requested > capacity {
+            let message =
+                format!("Node didn't have enough capacity: {name}, requested: {requested}, capacity: {capacity}");
+            return Err(Pending { reason: "Infeasible", message });
+        }
+        if requested + used > capacity {
+            let message = format!(
+                "Node didn't have enough resource: {name}, requested: {requested}, used: {used}, capacity: {capacity}"
+            );
+            outcome = Err(Pending { reason: "Deferred", message });
+        }
+    }
+    outcome
+}
+
+/// `wanted` with the resources of `allocated`. The API allows no change to the list of containers.
+pub(crate) fn with_resources_of(wanted: &Pod, allocated: &Pod) -> Pod {
+    let mut pod = wanted.clone();
+    let source = spec(allocated).containers.iter().chain(view::init_containers(allocated));
+    for (container, old) in containers_mut(&mut pod).zip(source) {
+        container.resources.clone_from(&old.resources);
+    }
+    if let Some(own) = &mut pod.spec {
+        own.resources.clone_from(&spec(allocated).resources);
+    }
+    pod
+}
+
+/// The Pod with the resources that its status reports, or `None` if those are the ones in its spec.
+pub(crate) fn as_reported(pod: &Pod) -> Option<Pod> {
+    let status = pod.status.as_ref()?;
+    let mut reported = pod.clone();
+    for container in containers_mut(&mut reported) {
+        let mut all = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
+        if let Some(resources) = all.find(|one| one.name == container.name).and_then(|one| one.resources.clone()) {
+            container.resources = Some(resources);
+        }
+    }
+    (reported.spec != pod.spec).then_some(reported)
+}
+
+fn containers_mut(pod: &mut Pod) -> impl Iterator<Item = &mut Container> {
+    pod.spec.iter_mut().flat_map(|spec| spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn pod(cpu: &str) -> Pod {
+        let containers = json!([{"name": "c", "resources": {"requests": {"cpu": cpu}}}]);
+        serde_json::from_value(json!({"spec": {"containers": containers}})).unwrap()
+    }
+
+    #[test]
+    fn a_resize_fits_is_deferred_or_is_infeasible() {
+        let node = Allocatable { milli_cpu: 2000, memory: 1 << 30, storage: 0, pods: 10 };
+        let reason = |from, to| admit(&pod(to), &pod(from), &[pod("1").into()], &node).err().map(|why| why.reason);
+        assert_eq!(reason("100m", "1"), None);
+        assert_eq!(reason("100m", "1001m"), Some("Deferred"));
+        assert_eq!(reason("100m", "3"), Some("Infeasible"));
+        assert_eq!(reason("1900m", "1500m"), None, "shrinking helps an overcommitted node");
+    }
+
+    #[test]
+    fn the_allocation_is_recovered_from_the_status() {
+        let mut resized = pod("3");
+        assert_eq!(as_reported(&resized), None);
+        let statuses = json!([{"name": "c", "resources": {"requests": {"cpu": "1"}}}]);
+        resized.status = serde_json::from_value(json!({"containerStatuses": statuses})).unwrap();
+        assert_eq!(as_reported(&resized).unwrap().spec, pod("1").spec);
+    }
+}
