@@ -263,4 +263,21 @@ mod pod_lifecycle {
         assert!(!kubectl("get pod app -o jsonpath={.status.conditions[*].type}")?.contains("Resize"));
         Ok(())
     }
+
+    #[test]
+    fn a_deleted_mirror_pod_returns_with_its_status() -> anyhow::Result<()> {
+        let cluster = Cluster::up(Options::new(""))?;
+        let manifests = cluster.state().join("nodes/1/manifests");
+        std::fs::create_dir_all(&manifests)?;
+        std::fs::write(manifests.join("web.yaml"), pod("web", PLAIN))?;
+        let container = || {
+            cluster.kubectl("wait pod/web-node-1 --for=create --timeout=60s")?.ok()?;
+            wait_ready(&cluster, "web-node-1")?;
+            cluster.kubectl("get pod web-node-1 -o jsonpath={.status.containerStatuses[0].containerID}")?.ok()
+        };
+        let before = container()?;
+        cluster.kubectl("delete pod web-node-1 --timeout=60s")?.ok()?;
+        assert_eq!(container()?, before);
+        Ok(())
+    }
 }

@@ -26,7 +26,6 @@ mod bootstrap;
 pub mod cgroup;
 pub mod config;
 pub mod cri;
-mod defaults;
 mod entry;
 pub mod error;
 pub mod host;

@@ -41,6 +41,8 @@ pub(super) struct StatusTracker {
     pub(super) failure: Option<PodFailure>,
     /// Why the last attempt to resize the Pod failed.
     pub(super) resize_error: Option<String>,
+    /// Where the last status went. A mirror Pod that was created again needs it too.
+    reported_to: Option<Target>,
     written: Written,
 }
 
@@ -57,6 +59,7 @@ impl StatusTracker {
             watchers: Watchers::observed_by(host.stats.probe_observer()),
             probes: watch::Sender::default(),
             failure: None,
+            reported_to: Target::of(desired),
             resize_error: None,
             written: Written::default(),
             previous,
@@ -136,9 +139,9 @@ impl StatusTracker {
     /// Reports a status, unless the API server has it already.
     pub(super) fn report(&mut self, desired: &Desired, status: PodStatus) {
         let known = desired.mirror.as_ref().unwrap_or(&desired.pod);
-        let diverged = self.written.is_in(revision(&desired.pod))
+        let diverged = self.written.is_in(revision(known))
             && known.status.as_ref().is_some_and(|known| differs(&self.previous, known));
-        if status == self.previous && !diverged {
+        if status == self.previous && !diverged && self.reported_to == Target::of(desired) {
             return;
         }
         let span = self.trace.span(&desired.pod);
@@ -154,7 +157,8 @@ impl StatusTracker {
     }
 
     fn send(&mut self, desired: &Desired, span: tracing::Span, delete: bool) {
-        let Some(target) = Target::of(desired) else { return };
+        self.reported_to = Target::of(desired);
+        let Some(target) = self.reported_to.clone() else { return };
         let (written, number) = (self.written.clone(), self.written.next());
         self.host.reporter.send(Report { target, status: self.previous.clone(), span, delete, written, number });
     }
