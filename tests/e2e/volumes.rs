@@ -280,4 +280,22 @@ mod pod_lifecycle {
         assert_eq!(container()?, before);
         Ok(())
     }
+
+    /// An empty directory already takes more than this limit on most filesystems; the file makes sure of it.
+    const OVER_ITS_LIMIT: &str = "
+  initContainers:
+  - {name: fill, image: 'trireme.local/echo:1', args: [write, /d/file, text], volumeMounts: [{name: d, mountPath: /d}]}
+  containers: [{name: c, image: 'trireme.local/echo:1'}]
+  volumes: [{name: d, emptyDir: {sizeLimit: '1'}}]
+";
+
+    #[test]
+    fn a_pod_that_exceeds_the_size_limit_of_an_empty_dir_is_evicted() -> anyhow::Result<()> {
+        let cluster = Cluster::up(Options::new(""))?;
+        cluster.apply(&pod("full", OVER_ITS_LIMIT))?;
+        wait(&cluster, "full", ".status.reason", "Evicted")?;
+        let message = cluster.kubectl("get pod full -o jsonpath={.status.message}")?.ok()?;
+        assert_eq!(message, "Usage of EmptyDir volume \"d\" exceeds the limit \"1\". ");
+        Ok(())
+    }
 }

@@ -28,6 +28,7 @@ pub mod config;
 pub mod cri;
 mod entry;
 pub mod error;
+mod eviction;
 pub mod host;
 pub mod manager;
 pub mod mirror;
@@ -244,6 +245,7 @@ fn start_pods(
     spawn("relist", Box::pin(pleg::relist(host.cri.clone(), changed.clone(), look_told)));
     spawn("container events", Box::pin(pleg::listen(host.cri.clone(), changed, runtime)));
     spawn("log rotation", Box::pin(rotation::keep(host.cri.clone(), config.log_max_bytes, config.log_max_files)));
+    spawn("storage limits", Box::pin(eviction::enforce_storage_limits(host.stats.clone(), pods.clone())));
     let told = pods.clone();
     spawn(
         "runtime changes",

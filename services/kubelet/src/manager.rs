@@ -70,6 +70,12 @@ pub enum Query {
     All,
 }
 
+/// Stops a Pod and fails it with the reason `Evicted`.
+pub(crate) struct Evict {
+    pub(crate) uid: String,
+    pub(crate) message: String,
+}
+
 struct Farewell(String);
 struct Orphans(HashMap<String, Pod>);
 
@@ -77,6 +83,7 @@ macro_rules! message {
     ($($type:ty => $result:ty),* $(,)?) => { $(impl Message for $type { type Result = $result; })* };
 }
 message!(FromApi => (), FromFiles => (), FromRuntime => (), Query => Vec<Arc<Pod>>, Farewell => (), Orphans => ());
+message!(Evict => ());
 
 struct Entry {
     desired: watch::Sender<Desired>,
@@ -198,6 +205,17 @@ impl Handler<FromRuntime> for Manager {
     }
 }
 
+impl Handler<Evict> for Manager {
+    type Result = ();
+
+    fn handle(&mut self, Evict { uid, message }: Evict, _: &mut Self::Context) {
+        if let Some(entry) = self.entries.get(&uid) {
+            entry.desired.send_modify(|desired| desired.evicted = desired.evicted.take().or(Some(message)));
+            entry.wake();
+        }
+    }
+}
+
 impl Handler<Query> for Manager {
     type Result = MessageResult<Query>;
 
@@ -246,6 +264,7 @@ impl Handler<Orphans> for Manager {
                     rejected: None,
                     mirror: None,
                     resize_pending: None,
+                    evicted: None,
                 });
             }
         }
@@ -350,7 +369,7 @@ impl Manager {
             None => (pod, None),
         };
         let rejected = admission::verdict(&pod, &self.admitted_except(&uid), self.host.place());
-        self.employ(Desired { pod, cause, gone: false, rejected, mirror, resize_pending: None });
+        self.employ(Desired { pod, cause, gone: false, rejected, mirror, resize_pending: None, evicted: None });
         if let Some(entry) = self.entries.get_mut(&uid) {
             entry.resized = resized;
         }

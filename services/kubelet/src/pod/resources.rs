@@ -142,6 +142,12 @@ pub fn pod_request(pod: &Pod, cpu: bool) -> i64 {
     overhead + own.unwrap_or_else(|| effective(pod, of).0)
 }
 
+/// The sum of the containers' `ephemeral-storage` limits, if any has one.
+pub(crate) fn pod_storage_limit(pod: &Pod) -> Option<i64> {
+    let limit = |container: &Container| whole(container.resources.as_ref()?.limits.as_ref(), "ephemeral-storage");
+    Some(effective(pod, limit).0).filter(|total| *total > 0)
+}
+
 /// Limits of the Pod's cgroup.
 pub fn pod_limits(pod: &Pod) -> PodLimits {
     let limit = |cpu: bool| {

@@ -79,7 +79,7 @@ async fn kill_all(
     // A Pod that is done, but for a sidecar, has the grace of its spec.
     let mut grace = desired.grace();
     loop {
-        let shorter = updates.wait_for(|newer| newer.must_stop() && newer.grace() < grace);
+        let shorter = updates.wait_for(|newer| newer.grace() < grace);
         tokio::select! {
             outcome = kill::pod(host, &desired.pod, state, Some(grace)) => return outcome,
             newer = shorter => {

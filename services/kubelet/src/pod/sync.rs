@@ -37,6 +37,8 @@ pub struct Desired {
     pub mirror: Option<Arc<Pod>>,
     /// Set while a resize is not granted; `pod` then has the resources from before it.
     pub resize_pending: Option<Pending>,
+    /// Why the kubelet evicts the Pod.
+    pub evicted: Option<String>,
 }
 
 impl Desired {
@@ -47,7 +49,7 @@ impl Desired {
 
     /// How long its containers have to stop, when it is to be stopped.
     pub(super) fn grace(&self) -> i64 {
-        view::grace_seconds(&self.pod).max(1)
+        if self.evicted.is_some() { 1 } else { view::grace_seconds(&self.pod).max(1) }
     }
 }
 
@@ -134,7 +136,7 @@ impl Life {
             tokio::select! {
                 biased;
                 outcome = self.run(&desired, on_probe) => outcome,
-                _ = interrupt.wait_for(Desired::must_stop) => Ok(Next::AT_ONCE),
+                _ = interrupt.wait_for(|newer| newer.must_stop() || newer.evicted.is_some()) => Ok(Next::AT_ONCE),
                 () = expiry => Ok(Next::AT_ONCE),
             }
         };
@@ -169,7 +171,7 @@ impl Life {
             return Ok(Next::AT_ONCE);
         }
         if let Some(failure) = self.failure(desired) {
-            self.host.api.events.pod(pod, None, false, failure.reason, failure.message.clone());
+            self.host.api.events.pod(pod, None, desired.evicted.is_some(), failure.reason, failure.message.clone());
             (self.tracker.failure, self.course) = (Some(failure), Course::Stopping);
             return Ok(Next::AT_ONCE);
         }
@@ -224,6 +226,9 @@ impl Life {
 
     /// Why the Pod must be stopped although its containers could keep running.
     fn failure(&self, desired: &Desired) -> Option<PodFailure> {
+        if let Some(message) = desired.evicted.clone() {
+            return Some(PodFailure { reason: "Evicted", message });
+        }
         let message = "Pod was active on the node longer than the specified deadline".to_owned();
         let is_over = deadline::remaining(&desired.pod, self.start_time())?.is_zero();
         is_over.then_some(PodFailure { reason: "DeadlineExceeded", message })
