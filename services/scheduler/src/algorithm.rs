@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rand::Rng;
 
 use crate::diagnosis::Unschedulable;
-use crate::framework::{Ask, Check, Prepared, Rejection};
+use crate::framework::{Ask, Check, Prepared, Rejection, Reservation};
 use crate::model::NodeInfo;
 use crate::plugins::Profile;
 
@@ -51,52 +51,74 @@ pub struct Feasible<'a> {
 /// Finds the nodes that the pod can run on. `start` is the node that the search begins with; where a cluster is so large
 /// that only a part is searched, it moves on, so that all nodes get their turn.
 pub fn filter<'a>(profile: &Profile, ask: Ask<'a>, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
-    let all = ask.snapshot.nodes();
-    let mut checks: Vec<(&'static str, Box<dyn Check + 'a>)> = Vec::new();
-    let mut only: Option<BTreeSet<String>> = None;
-    let mut narrowing = Vec::new();
-    for filter in &profile.filters {
-        match filter.prepare(ask) {
-            Prepared::Skip => {}
-            Prepared::Check(check) => checks.push((filter.name(), check)),
-            Prepared::Only(names, check) => {
-                narrowing.push(filter.name());
-                only = Some(match only {
-                    None => names,
-                    Some(before) => &before & &names,
-                });
-                checks.push((filter.name(), check));
-            }
-            Prepared::Refuse(why) => return Err(Box::new(Unschedulable::refused(all.len(), why, filter.name()))),
-        }
-    }
-    let candidates: Vec<&Arc<NodeInfo>> =
-        all.iter().filter(|node| only.as_ref().is_none_or(|names| names.contains(node.name()))).collect();
-    let enough = enough_nodes(candidates.len());
-    let mut feasible = Vec::new();
-    let mut rejected: BTreeMap<String, (&'static str, Rejection)> = BTreeMap::new();
-    let offset = *start;
-    let mut evaluated = 0;
-    for i in 0..candidates.len() {
-        let node = candidates[(offset + i) % candidates.len()];
-        evaluated += 1;
-        let judged =
-            checks.iter().try_for_each(|(name, check)| check.check(node).map_err(|rejection| (*name, rejection)));
-        match judged {
-            Ok(()) => feasible.push(node.as_ref()),
-            Err(rejection) => {
-                rejected.insert(node.name().to_owned(), rejection);
+    CycleState::new(profile, ask)?.filter(start)
+}
+
+/// What the filter plugins have computed for one attempt to schedule a Pod.
+pub struct CycleState<'a> {
+    nodes: &'a [Arc<NodeInfo>],
+    checks: Vec<(&'static str, Box<dyn Check + 'a>)>,
+    /// The only nodes worth checking, and the plugins that narrowed them down.
+    only: Option<BTreeSet<String>>,
+    narrowing: Vec<&'static str>,
+}
+
+impl<'a> CycleState<'a> {
+    /// Runs PreFilter. Fails if a plugin rules out every node.
+    pub fn new(profile: &Profile, ask: Ask<'a>) -> Result<Self, Box<Unschedulable>> {
+        let nodes = ask.snapshot.nodes();
+        let mut state = Self { nodes, checks: Vec::new(), only: None, narrowing: Vec::new() };
+        for filter in &profile.filters {
+            match filter.prepare(ask) {
+                Prepared::Skip => {}
+                Prepared::Check(check) => state.checks.push((filter.name(), check)),
+                Prepared::Only(names, check) => {
+                    state.narrowing.push(filter.name());
+                    state.only = Some(match state.only {
+                        None => names,
+                        Some(before) => &before & &names,
+                    });
+                    state.checks.push((filter.name(), check));
+                }
+                Prepared::Refuse(why) => return Err(Box::new(Unschedulable::refused(nodes.len(), why, filter.name()))),
             }
         }
-        if feasible.len() >= enough {
-            break;
+        Ok(state)
+    }
+
+    /// Runs Filter; see [`filter`].
+    pub fn filter(&self, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
+        let is_candidate = |node: &&Arc<NodeInfo>| self.only.as_ref().is_none_or(|names| names.contains(node.name()));
+        let candidates: Vec<&Arc<NodeInfo>> = self.nodes.iter().filter(is_candidate).collect();
+        let enough = enough_nodes(candidates.len());
+        let mut feasible = Vec::new();
+        let mut rejected: BTreeMap<String, (&'static str, Rejection)> = BTreeMap::new();
+        let offset = *start;
+        let mut evaluated = 0;
+        for i in 0..candidates.len() {
+            let node = candidates[(offset + i) % candidates.len()];
+            evaluated += 1;
+            match self.checks.iter().try_for_each(|(name, check)| check.check(node).map_err(|why| (*name, why))) {
+                Ok(()) => feasible.push(node.as_ref()),
+                Err(rejection) => {
+                    rejected.insert(node.name().to_owned(), rejection);
+                }
+            }
+            if feasible.len() >= enough {
+                break;
+            }
         }
+        *start = if candidates.is_empty() { 0 } else { (offset + evaluated) % candidates.len() };
+        if feasible.is_empty() {
+            return Err(Box::new(Unschedulable::nowhere(self.nodes.len(), rejected, &self.narrowing)));
+        }
+        Ok(Feasible { nodes: feasible, evaluated })
     }
-    *start = if candidates.is_empty() { 0 } else { (offset + evaluated) % candidates.len() };
-    if feasible.is_empty() {
-        return Err(Box::new(Unschedulable::nowhere(all.len(), rejected, &narrowing)));
+
+    /// What the plugins must set aside on the chosen node.
+    pub fn reservations(&self, node: &NodeInfo) -> Vec<Box<dyn Reservation>> {
+        self.checks.iter().filter_map(|(_, check)| check.reserve(node)).collect()
     }
-    Ok(Feasible { nodes: feasible, evaluated })
 }
 
 /// Takes the best of the nodes.

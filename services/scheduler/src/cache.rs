@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 
-use crate::model::{LabelMap, NodeInfo, PodInfo};
+use crate::model::{LabelMap, NodeInfo, PodInfo, Storage};
 use crate::snapshot::Snapshot;
 
 /// What the scheduler knows of the cluster.
@@ -20,6 +20,7 @@ pub struct Cache {
     /// Pods that others make room for, by uid, with the node.
     nominated: HashMap<String, (Arc<PodInfo>, String)>,
     namespaces: Arc<BTreeMap<String, LabelMap>>,
+    storage: Arc<Storage>,
 }
 
 #[derive(Debug)]
@@ -131,6 +132,16 @@ impl Cache {
         Arc::make_mut(&mut self.namespaces).remove(name);
     }
 
+    /// The storage objects.
+    pub fn storage(&self) -> &Storage {
+        &self.storage
+    }
+
+    /// The storage objects, to change them. This copies them if a snapshot is still alive.
+    pub fn storage_mut(&mut self) -> &mut Storage {
+        Arc::make_mut(&mut self.storage)
+    }
+
     /// The cluster as it is for a pod: with the room taken that is made for pods at least as important.
     pub fn snapshot_for(&self, pod: &PodInfo) -> Snapshot {
         let mut snapshot = self.snapshot();
@@ -148,6 +159,7 @@ impl Cache {
     /// The cluster as it is now.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::new(self.nodes.values().cloned().collect(), self.namespaces.clone())
+            .with_storage(self.storage.clone())
     }
 }
 

@@ -26,7 +26,9 @@ pub struct Unschedulable {
 
 impl Unschedulable {
     pub(crate) fn refused(nodes: usize, why: String, plugin: &'static str) -> Self {
-        Self { nodes, refusal: Some(why), plugins: BTreeSet::from([plugin]), ..Self::default() }
+        // Kubernetes appends this to every refusal, from a PostFilter plugin that misses its cycle state.
+        let preemption = "not found".to_owned();
+        Self { nodes, refusal: Some(why), plugins: BTreeSet::from([plugin]), preemption, ..Self::default() }
     }
 
     pub(crate) fn nowhere(

@@ -2,12 +2,17 @@
 //!
 //! A plugin is asked once per pod to prepare; what it prepares then judges node after node. Preparing is where work
 //! that does not depend on the node is done, and where a plugin that has nothing to say about the pod steps out.
+//! The prepared [`Check`] is the plugin's cycle state. Once a node is chosen it can leave a [`Reservation`], which carries
+//! that state through Reserve, PreBind and Permit.
 
 use std::collections::BTreeSet;
+use std::pin::Pin;
 
+use trireme_client::Client;
 use trireme_machinery::labels::Selector;
 
-use crate::hints::ClusterEvent;
+use crate::cache::Cache;
+use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{NodeInfo, PodInfo};
 use crate::snapshot::Snapshot;
 
@@ -62,6 +67,43 @@ pub enum Prepared<'a> {
 pub trait Check {
     /// Whether the pod can run on the node.
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection>;
+
+    /// What the plugin must set aside for the Pod on the chosen node, which has passed [`Self::check`].
+    fn reserve(&self, _node: &NodeInfo) -> Option<Box<dyn Reservation>> {
+        None
+    }
+}
+
+/// Something that a plugin sets aside for a Pod, from the choice of its node until it is bound.
+pub trait Reservation: Send + Sync {
+    /// The plugin's name.
+    fn plugin(&self) -> &'static str;
+
+    /// Records the reservation in the cache, so that the next Pod is scheduled around it.
+    fn reserve(&self, cache: &mut Cache);
+
+    /// Undoes [`Self::reserve`] after a later step has failed.
+    fn unreserve(&self, cache: &mut Cache);
+
+    /// The writes that must precede the binding. They hold a bind slot, so any waiting belongs in [`Self::permit`].
+    fn pre_bind(&self, client: &Client) -> PreBind;
+
+    /// Whether the Pod may be bound now. Called after PreBind, and again whenever a storage object changes.
+    fn permit(&self, cache: &Cache, node: &NodeInfo) -> Permit;
+}
+
+/// The writes of [`Reservation::pre_bind`].
+pub type PreBind = Pin<Box<dyn Future<Output = Result<(), trireme_client::Error>> + Send>>;
+
+/// The verdict of [`Reservation::permit`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Permit {
+    /// Bind the Pod.
+    Allow,
+    /// Keep its resources reserved and check again later.
+    Wait,
+    /// Unreserve it and schedule it again, for this reason.
+    Deny(String),
 }
 
 /// Says on which nodes a pod can run.
@@ -74,6 +116,11 @@ pub trait Filter: Send + Sync {
 
     /// Whether a pod that this plugin kept off every node may find one after the event.
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool;
+
+    /// Like [`Self::helps`], for a change of a storage object.
+    fn storage_helps(&self, _pod: &PodInfo, _event: &StorageEvent) -> bool {
+        false
+    }
 }
 
 /// Compares nodes for one pod.

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
+use trireme_client::Change;
 
 use crate::model::{NodeInfo, PodInfo};
 
@@ -43,6 +45,19 @@ pub enum ClusterEvent {
     },
 }
 
+/// A storage object was created, changed or deleted.
+#[derive(Debug, Clone)]
+#[allow(missing_docs, reason = "each variant is named after its kind")]
+pub enum StorageEvent {
+    Claim(Change<PersistentVolumeClaim>),
+    Volume(Change<PersistentVolume>),
+    Class(Change<StorageClass>),
+    Driver(Change<CSIDriver>),
+    CsiNode(Change<CSINode>),
+    Capacity(Change<CSIStorageCapacity>),
+    Attachment(Change<VolumeAttachment>),
+}
+
 // === impl ClusterEvent ===
 
 impl ClusterEvent {
@@ -59,6 +74,11 @@ impl ClusterEvent {
             return None;
         }
         Some(Self::Node { old: old.cloned(), new })
+    }
+
+    /// Whether a node was added or its labels changed.
+    pub fn changes_node_labels(&self) -> bool {
+        matches!(self, Self::Node { old, new } if old.as_ref().is_none_or(|old| old.labels() != new.labels()))
     }
 
     /// Whether a node came.

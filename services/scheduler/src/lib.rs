@@ -15,7 +15,7 @@
 //!   get the same room.
 //! - A pod that found no node is tried again when something happened that may help, and after five minutes in any case.
 //!
-//! Not here yet: volumes (a pod with claims is placed as if it had none), extenders, profiles, resizing in place.
+//! Not implemented: dynamic resources, extenders, profiles, resizing in place.
 
 pub mod algorithm;
 pub mod cache;

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::model::{LabelMap, NodeInfo, no_labels};
+use crate::model::{LabelMap, NodeInfo, Storage, no_labels};
 
 /// The cluster at one moment. Cheap to clone; nothing in it changes.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     nodes: Vec<Arc<NodeInfo>>,
     namespaces: Arc<BTreeMap<String, LabelMap>>,
+    storage: Arc<Storage>,
 }
 
 // === impl Snapshot ===
@@ -17,7 +18,18 @@ pub struct Snapshot {
 impl Snapshot {
     /// These nodes, and the labels of the namespaces.
     pub fn new(nodes: Vec<Arc<NodeInfo>>, namespaces: Arc<BTreeMap<String, LabelMap>>) -> Self {
-        Self { nodes, namespaces }
+        Self { nodes, namespaces, storage: Arc::default() }
+    }
+
+    /// The same cluster with these storage objects.
+    #[must_use]
+    pub fn with_storage(self, storage: Arc<Storage>) -> Self {
+        Self { storage, ..self }
+    }
+
+    /// The storage objects.
+    pub fn storage(&self) -> &Storage {
+        &self.storage
     }
 
     /// The nodes, in a fixed order.

@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::time::Instant;
-use tracing::Instrument as _;
 use trireme_client::wake;
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::{NAMESPACE, NODE, OBJECT, POD_UID};
 
-use super::{Report, Scheduler, SharedPod, bind, replicas, report};
-use crate::algorithm;
+use super::{Scheduler, SharedPod, replicas, report};
+use crate::algorithm::{self, CycleState};
 use crate::diagnosis::Unschedulable;
-use crate::framework::Ask;
+use crate::framework::{Ask, Reservation};
 use crate::model::{NodeInfo, selector};
 use crate::preemption::{self, Budget, Victims};
 use crate::queue::Waiting;
+
+/// The node for a Pod, and what the plugins must set aside there.
+type Choice = (String, Vec<Box<dyn Reservation>>);
 
 impl Scheduler {
     pub(super) fn attempt(&mut self, waiting: Waiting) {
@@ -25,9 +27,11 @@ impl Scheduler {
         let placed = span.in_scope(|| self.place(&pod));
         metrics::histogram!("scheduler_scheduling_algorithm_duration_seconds").record(began.elapsed().as_secs_f64());
         match placed {
-            Ok(node) => {
+            Ok((node, reservations)) => {
                 attempted("scheduled");
-                self.bind(waiting, node, &span);
+                let _entered = span.entered();
+                let _reserve = trireme_telemetry::span("reserve").attribute(NODE, node.clone()).start();
+                self.reserve(waiting, node, reservations);
             }
             Err((why, victims)) => {
                 attempted("unschedulable");
@@ -58,14 +62,18 @@ impl Scheduler {
             .start()
     }
 
-    /// Finds a node and reserves the pod's room on it.
-    fn place(&mut self, pod: &SharedPod) -> Result<String, (Box<Unschedulable>, Option<Victims>)> {
+    /// Finds the best node.
+    fn place(&mut self, pod: &SharedPod) -> Result<Choice, (Box<Unschedulable>, Option<Victims>)> {
         let replicas = replicas::of(pod, &self.informers);
         let snapshot = self.cache.snapshot_for(pod);
         let ask = Ask { pod, snapshot: &snapshot, replicas: &replicas };
         let filter = trireme_telemetry::span("filter").attribute("nodes", snapshot.nodes().len() as i64).start();
-        let feasible = match filter.in_scope(|| algorithm::filter(&self.profile, ask, &mut self.start)) {
-            Ok(feasible) => feasible,
+        let filtered = filter.in_scope(|| {
+            let state = CycleState::new(&self.profile, ask)?;
+            state.filter(&mut self.start).map(|feasible| (state, feasible))
+        });
+        let (state, feasible) = match filtered {
+            Ok(found) => found,
             Err(mut nowhere) => {
                 let victims = self.preempt(ask, &mut nowhere);
                 return Err((nowhere, victims));
@@ -73,11 +81,8 @@ impl Scheduler {
         };
         drop(filter);
         let score = trireme_telemetry::span("score").attribute("nodes", feasible.nodes.len() as i64).start();
-        let node = score.in_scope(|| self.choose(ask, &feasible.nodes).name().to_owned());
-        drop(score);
-        let reserve = trireme_telemetry::span("reserve").attribute(NODE, node.clone()).start();
-        reserve.in_scope(|| self.cache.assume(pod.clone(), &node));
-        Ok(node)
+        let node = score.in_scope(|| self.choose(ask, &feasible.nodes));
+        Ok((node.name().to_owned(), state.reservations(node)))
     }
 
     /// The node that others make room on, if it fits by now, else the best.
@@ -98,39 +103,9 @@ impl Scheduler {
         nowhere.preemption = outcome.message;
         outcome.victims
     }
-
-    fn bind(&mut self, waiting: Waiting, node: String, span: &tracing::Span) {
-        self.bindings += 1;
-        let Some(fence) = self.fence(&waiting.pod) else {
-            let why = "the claim is lost".to_owned();
-            return self.report(Report::NotBound { waiting: Box::new(waiting), gone: false, why });
-        };
-        let binder = bind::Binder {
-            client: self.parts.client.clone(),
-            claim: self.parts.claim.clone(),
-            fence,
-            recorder: self.recorder.clone(),
-        };
-        let reports = self.reports.clone();
-        let task = async move {
-            let report = match binder.bind(&waiting.pod, &node).await {
-                Ok(()) => {
-                    metrics::histogram!("scheduler_pod_scheduling_sli_duration_seconds")
-                        .record(waiting.since.elapsed().as_secs_f64());
-                    Report::Bound { uid: waiting.pod.uid().to_owned() }
-                }
-                Err(failure) => {
-                    attempted("error");
-                    Report::NotBound { waiting: Box::new(waiting), gone: failure.gone, why: failure.why }
-                }
-            };
-            let _ = reports.send(report).await;
-        };
-        self.parts.tasks.spawn("bind", task.instrument(span.clone()));
-    }
 }
 
-fn attempted(result: &'static str) {
+pub(super) fn attempted(result: &'static str) {
     metrics::counter!("scheduler_schedule_attempts_total", "result" => result).increment(1);
 }
 

@@ -117,7 +117,7 @@ async fn until_known<F: Future<Output = Result<(), Error>>>(
     Err(Stopped::ClaimLost)
 }
 
-fn failed(why: impl Into<String>) -> Failure {
+pub(super) fn failed(why: impl Into<String>) -> Failure {
     Failure { gone: false, why: why.into() }
 }
 

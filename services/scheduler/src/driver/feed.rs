@@ -9,13 +9,14 @@ use tokio::time::Instant;
 use trireme_client::{Change, Client, Event, Informer, Known, Tasks, Wakes};
 
 use super::Scheduler;
-use crate::hints::ClusterEvent;
-use crate::model::PodInfo;
+use super::storage::StorageInformers;
+use crate::hints::{ClusterEvent, StorageEvent};
+use crate::model::{PodInfo, SlimPod};
 
 /// What the scheduler watches.
 #[derive(Debug, Clone)]
 pub(super) struct Informers {
-    pub(super) pods: Informer<Pod>,
+    pub(super) pods: Informer<SlimPod>,
     pub(super) nodes: Informer<Node>,
     pub(super) namespaces: Informer<Namespace>,
     pub(super) services: Informer<Service>,
@@ -23,6 +24,7 @@ pub(super) struct Informers {
     pub(super) replica_sets: Informer<ReplicaSet>,
     pub(super) stateful_sets: Informer<StatefulSet>,
     pub(super) budgets: Informer<PodDisruptionBudget>,
+    pub(super) storage: StorageInformers,
 }
 
 impl Informers {
@@ -31,9 +33,8 @@ impl Informers {
             Informer::builder(client).start(tasks)
         }
         // Pods that came to their end take no room.
-        let pods = Informer::builder(client)
+        let pods = Informer::dynamic(client, &Pod::resource())
             .fields("status.phase!=Succeeded,status.phase!=Failed")
-            .transform(|pod: &mut Pod| pod.metadata.managed_fields = None)
             .start(tasks);
         Self {
             pods,
@@ -44,6 +45,7 @@ impl Informers {
             replica_sets: all(client, tasks),
             stateful_sets: all(client, tasks),
             budgets: all(client, tasks),
+            storage: StorageInformers::start(client, tasks),
         }
     }
 
@@ -58,6 +60,7 @@ impl Informers {
             self.replica_sets.refresh(),
             self.stateful_sets.refresh(),
             self.budgets.refresh(),
+            self.storage.refresh(),
         );
     }
 }
@@ -81,6 +84,7 @@ impl Scheduler {
                 if let Some(known) = self.cache.node(&name).cloned() {
                     self.cache.remove_node(&name);
                     self.happened(&ClusterEvent::NodeGone(known), &wakes);
+                    self.check_permits();
                 }
             }
         }
@@ -95,26 +99,34 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn pod(&mut self, event: Event<Pod>) {
+    pub(super) fn storage(&mut self, event: &StorageEvent, wakes: &Wakes) {
+        self.cache.storage_mut().apply(event);
+        let profile = &self.profile;
+        self.queue.happened(wakes, Instant::now(), |plugins, pod| profile.storage_helps(plugins, pod, event));
+        self.check_permits();
+    }
+
+    pub(super) fn pod(&mut self, event: Event<SlimPod>) {
         let wakes = Wakes::from(event.cause);
         match event.change {
             Change::Added(pod) | Change::Updated { new: pod, .. } => {
-                let pod = Arc::new(PodInfo::new(pod));
-                if pod.node_name().is_empty() { self.pending(pod, wakes) } else { self.bound(pod, &wakes) }
+                let pod = pod.0.clone();
+                if pod.node_name().is_empty() { self.pending(pod, wakes) } else { self.placed(pod, &wakes) }
             }
             Change::Deleted(pod) => {
-                let uid = pod.metadata.uid.clone().unwrap_or_default();
+                let uid = pod.0.uid().to_owned();
                 self.queue.remove(&uid);
                 self.cache.unnominate(&uid);
                 if let Some(pod) = self.cache.remove_pod(&uid) {
                     let node = self.cache.node(pod.node_name()).cloned();
                     self.happened(&ClusterEvent::PodGone { pod, node }, &wakes);
+                    self.check_permits();
                 }
             }
         }
     }
 
-    fn bound(&mut self, pod: Arc<PodInfo>, wakes: &Wakes) {
+    fn placed(&mut self, pod: Arc<PodInfo>, wakes: &Wakes) {
         let uid = pod.uid().to_owned();
         self.queue.remove(&uid);
         self.cache.unnominate(&uid);
@@ -142,7 +154,8 @@ impl Scheduler {
         }
         if pod.is_terminating() {
             self.queue.remove(&uid);
-            return;
+            self.cache.forget(&uid);
+            return self.check_permits();
         }
         // Its binding is on the way. If that fails it is this version that waits; if it was done, and only not seen yet,
         // nothing of it waits any more.
@@ -166,7 +179,7 @@ impl Scheduler {
         }
     }
 
-    fn happened(&mut self, event: &ClusterEvent, wakes: &Wakes) {
+    pub(super) fn happened(&mut self, event: &ClusterEvent, wakes: &Wakes) {
         let profile = &self.profile;
         self.queue.happened(wakes, Instant::now(), |plugins, pod| profile.helps(plugins, pod, event));
     }

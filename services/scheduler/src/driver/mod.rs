@@ -5,24 +5,31 @@
 
 mod attempt;
 mod bind;
+mod binding_cycle;
 mod feed;
 mod replicas;
 mod report;
+mod storage;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
+use k8s_openapi::api::core::v1::{Namespace, Node};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use trireme_client::{Client, Clock, Fence, SeriesRecorder, ShardLease, Subscription, Tasks};
 
 use crate::algorithm::{AtRandom, TieBreak};
 use crate::cache::Cache;
+use crate::model::SlimPod;
 use crate::plugins::Profile;
-use crate::queue::{Queue, Waiting};
+use crate::queue::Queue;
 
+use bind::Failure;
+use binding_cycle::Placement;
 use feed::Informers;
+use storage::StorageEvents;
 
 /// So many bindings may be on the way at once; so many reports wait, and who has one more waits too.
 const BINDINGS: usize = 100;
@@ -44,10 +51,10 @@ pub(crate) struct Parts {
 enum Report {
     /// All informers have seen the claim of this epoch.
     Fresh(i64),
-    /// The pod is bound.
-    Bound { uid: String },
-    /// It could not be bound.
-    NotBound { waiting: Box<Waiting>, gone: bool, why: String },
+    /// The PreBind writes have finished.
+    PreBound(Box<Placement>, Result<(), Failure>),
+    /// The binding has been written or has failed.
+    Bound(Box<Placement>, Result<(), Failure>),
 }
 
 pub(crate) struct Scheduler {
@@ -62,15 +69,18 @@ pub(crate) struct Scheduler {
     start: usize,
     /// The epoch that is scheduled under.
     leading: Option<i64>,
+    /// How many bind slots are taken.
     bindings: usize,
+    awaiting_permit: VecDeque<Box<Placement>>,
     reports: mpsc::Sender<Report>,
 }
 
 /// What the actor hears.
 struct Ears {
-    pods: Subscription<Pod>,
+    pods: Subscription<SlimPod>,
     nodes: Subscription<Node>,
     namespaces: Subscription<Namespace>,
+    storage: StorageEvents,
     reports: mpsc::Receiver<Report>,
 }
 
@@ -85,6 +95,7 @@ impl Scheduler {
             pods: informers.pods.subscribe(),
             nodes: informers.nodes.subscribe(),
             namespaces: informers.namespaces.subscribe(),
+            storage: informers.storage.subscribe(),
             reports: hear,
         };
         let instance = format!("{}-{}", parts.scheduler_name, parts.host_name);
@@ -101,6 +112,7 @@ impl Scheduler {
             start: 0,
             leading: None,
             bindings: 0,
+            awaiting_permit: VecDeque::new(),
             reports,
         };
         tasks.spawn("scheduler", scheduler.run(ears));
@@ -110,7 +122,7 @@ impl Scheduler {
         let mut claim = self.parts.claim.watch();
         self.claim_changed();
         loop {
-            let ready = self.leading.is_some() && self.bindings < BINDINGS && self.queue.has_next(Instant::now());
+            let ready = self.leading.is_some() && self.has_bind_slot() && self.queue.has_next(Instant::now());
             let wait = self.next_due();
             tokio::select! {
                 biased;
@@ -120,18 +132,25 @@ impl Scheduler {
                 },
                 Some(event) = ears.nodes.recv() => self.node(event),
                 Some(event) = ears.namespaces.recv() => self.namespace(event),
+                Some((event, wakes)) = ears.storage.recv() => self.storage(&event, &wakes),
                 Some(event) = ears.pods.recv() => self.pod(event),
                 Some(report) = ears.reports.recv() => self.report(report),
                 () = std::future::ready(()), if ready => self.next(),
-                () = tokio::time::sleep_until(wait) => {}
+                () = tokio::time::sleep_until(wait) => self.check_permits(),
             }
             self.tell_counts();
         }
     }
 
-    /// When a pod becomes due without anything happening.
+    fn has_bind_slot(&self) -> bool {
+        self.bindings < BINDINGS
+    }
+
+    /// When a Pod becomes due, or its wait for a permit times out, without anything happening.
     fn next_due(&self) -> Instant {
-        let idle = Instant::now() + IDLE;
+        let now = Instant::now();
+        let deadlines = self.awaiting_permit.iter().map(|placement| placement.deadline);
+        let idle = deadlines.filter(|deadline| *deadline > now).fold(now + IDLE, Instant::min);
         match self.leading {
             Some(_) => self.queue.next_due().map_or(idle, |due| due.min(idle)),
             None => idle,
@@ -145,6 +164,7 @@ impl Scheduler {
             tracing::info!("the claim is lost, scheduling pauses");
             self.leading = None;
             self.cache.forget_all();
+            self.check_permits();
         }
         if let Some(epoch) = held {
             tracing::info!(epoch, "the claim is held");
@@ -171,30 +191,9 @@ impl Scheduler {
                     self.leading = Some(epoch);
                 }
             }
-            Report::Bound { uid } => {
-                self.bindings = self.bindings.saturating_sub(1);
-                self.queue.done(&uid);
-            }
-            Report::NotBound { waiting, gone, why } => {
-                self.bindings = self.bindings.saturating_sub(1);
-                self.not_bound(*waiting, gone, &why);
-            }
+            Report::PreBound(placement, result) => self.pre_bound(placement, result),
+            Report::Bound(placement, result) => self.bound(*placement, result),
         }
-    }
-
-    fn not_bound(&mut self, waiting: Waiting, gone: bool, why: &str) {
-        let uid = waiting.pod.uid().to_owned();
-        let bound_meanwhile = self.cache.pod(&uid).is_some() && !self.cache.is_assumed(&uid);
-        self.cache.forget(&uid);
-        if gone || bound_meanwhile {
-            self.queue.done(&uid);
-            return;
-        }
-        // As it is by now; nothing if it went.
-        let Some(pod) = self.queue.errored(waiting, Instant::now()) else { return };
-        self.nominated(&pod);
-        tracing::warn!(pod = %pod.key(), "not bound: {why}");
-        self.tell_failure(&pod, report::Reason::SchedulerError, why.to_owned(), None);
     }
 
     /// Tries the next pod.

@@ -4,11 +4,15 @@ pub mod affinity;
 pub mod node;
 pub mod pod;
 pub mod resources;
+mod slim;
+mod storage;
 pub mod taints;
 
 pub use node::NodeInfo;
-pub use pod::{HostPort, PodInfo};
+pub use pod::{HostPort, PodClaim, PodInfo};
 pub use resources::Resources;
+pub(crate) use slim::SlimPod;
+pub use storage::Storage;
 
 use std::collections::BTreeMap;
 

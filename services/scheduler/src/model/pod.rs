@@ -13,7 +13,7 @@ use super::{LabelMap, no_labels};
 /// A pod, and what scheduling needs of it.
 #[derive(Debug, Clone)]
 pub struct PodInfo {
-    /// The pod.
+    /// The Pod. That of the informer lacks what the other fields are computed from.
     pub pod: Arc<Pod>,
     /// What it asks for.
     pub requests: Resources,
@@ -25,6 +25,19 @@ pub struct PodInfo {
     pub node_affinity: NodeAffinity,
     /// Which pods it wants near or far.
     pub pod_affinity: PodAffinity,
+    /// The image of each container.
+    pub images: Vec<String>,
+    /// The distinct claims of its volumes.
+    pub claims: Vec<PodClaim>,
+}
+
+/// A PersistentVolumeClaim that a Pod uses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PodClaim {
+    /// Its namespace and name.
+    pub key: ObjectKey,
+    /// Whether it is created for this Pod, from the template of an ephemeral volume.
+    pub ephemeral: bool,
 }
 
 /// A port of a node.
@@ -52,8 +65,15 @@ impl PodInfo {
             ports: host_ports(spec),
             node_affinity: NodeAffinity::of(spec.node_selector.as_ref(), spec.affinity.as_ref()),
             pod_affinity: PodAffinity::of(spec.affinity.as_ref(), namespace),
+            images: images(spec),
+            claims: claims(spec, &ObjectKey::of(&pod.metadata)),
             pod,
         }
+    }
+
+    /// Whether one of its volumes uses the claim.
+    pub fn uses_claim(&self, key: &ObjectKey) -> bool {
+        self.claims.iter().any(|claim| claim.key == *key)
     }
 
     /// Namespace and name.
@@ -126,6 +146,41 @@ impl PodInfo {
     pub fn may_preempt(&self) -> bool {
         self.spec().and_then(|spec| spec.preemption_policy.as_deref()) != Some("Never")
     }
+}
+
+// === impl PodClaim ===
+
+impl PodClaim {
+    /// Why the Pod is unschedulable while the claim does not exist.
+    pub(crate) fn not_found(&self) -> String {
+        let name = &self.key.name;
+        if self.ephemeral {
+            format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}")
+        } else {
+            format!("persistentvolumeclaim {name:?} not found")
+        }
+    }
+}
+
+fn claims(spec: &PodSpec, pod: &ObjectKey) -> Vec<PodClaim> {
+    let mut claims = Vec::new();
+    for volume in spec.volumes.iter().flatten() {
+        let name = match (&volume.persistent_volume_claim, &volume.ephemeral) {
+            (Some(source), _) => source.claim_name.clone(),
+            (None, Some(_)) => format!("{}-{}", pod.name, volume.name),
+            (None, None) => continue,
+        };
+        let claim = PodClaim { key: ObjectKey::new(&pod.namespace, name), ephemeral: volume.ephemeral.is_some() };
+        if !claims.contains(&claim) {
+            claims.push(claim);
+        }
+    }
+    claims
+}
+
+fn images(spec: &PodSpec) -> Vec<String> {
+    let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
+    containers.filter_map(|container| container.image.clone()).collect()
 }
 
 // === impl HostPort ===

@@ -25,12 +25,12 @@ impl Score for ImageLocality {
     }
 
     fn prepare<'a>(&self, ask: Ask<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        let spec = ask.pod.spec()?;
-        let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
         let nodes = ask.snapshot.nodes();
         let mut known: HashMap<String, f64> = HashMap::new();
-        let spread: Vec<(String, f64)> = containers
-            .filter_map(|container| container.image.as_deref())
+        let spread: Vec<(String, f64)> = ask
+            .pod
+            .images
+            .iter()
             .map(|image| {
                 let name = with_tag(image);
                 let part = *known.entry(name.clone()).or_insert_with(|| {

@@ -7,13 +7,19 @@ mod node_name;
 mod node_ports;
 mod node_resources;
 mod node_unschedulable;
+mod node_volume_limits;
 mod pod_topology_spread;
 mod taint_toleration;
+mod volume_binding;
+mod volume_restrictions;
+#[cfg(test)]
+mod volume_tests;
+mod volume_zone;
 
 use std::collections::BTreeSet;
 
 use crate::framework::{Filter, Score};
-use crate::hints::ClusterEvent;
+use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::PodInfo;
 
 /// Which plugins decide.
@@ -40,6 +46,11 @@ impl Profile {
         }
         self.filters.iter().any(|filter| plugins.contains(filter.name()) && filter.helps(pod, event))
     }
+
+    /// Like [`Self::helps`], for a change of a storage object.
+    pub fn storage_helps(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &StorageEvent) -> bool {
+        self.filters.iter().any(|filter| plugins.contains(filter.name()) && filter.storage_helps(pod, event))
+    }
 }
 
 impl Default for Profile {
@@ -52,6 +63,10 @@ impl Default for Profile {
                 Box::new(node_affinity::NodeAffinity),
                 Box::new(node_ports::NodePorts),
                 Box::new(node_resources::Fit),
+                Box::new(volume_restrictions::VolumeRestrictions),
+                Box::new(node_volume_limits::NodeVolumeLimits),
+                Box::new(volume_binding::VolumeBinding),
+                Box::new(volume_zone::VolumeZone),
                 Box::new(pod_topology_spread::PodTopologySpread),
                 Box::new(inter_pod_affinity::InterPodAffinity),
             ],
@@ -59,6 +74,7 @@ impl Default for Profile {
                 (3, Box::new(taint_toleration::TaintToleration)),
                 (2, Box::new(node_affinity::NodeAffinity)),
                 (1, Box::new(node_resources::Fit)),
+                (1, Box::new(volume_binding::VolumeBinding)),
                 (2, Box::new(pod_topology_spread::PodTopologySpread)),
                 (2, Box::new(inter_pod_affinity::InterPodAffinity)),
                 (1, Box::new(node_resources::BalancedAllocation)),

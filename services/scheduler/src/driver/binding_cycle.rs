@@ -1,0 +1,164 @@
+//! The binding cycle of a Pod that has a node: PreBind, Permit, Bind, and Unreserve if one of them fails.
+//!
+//! PreBind and Bind are writes, made by tasks that each hold a bind slot. Permit can take minutes, while a volume is
+//! provisioned, so the actor evaluates it on events and a waiting Pod holds no slot.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::Instrument as _;
+use trireme_client::{Wakes, context};
+use trireme_telemetry::SpanExt as _;
+
+use super::attempt::attempted;
+use super::bind::{Binder, Failure, failed};
+use super::{Report, Scheduler, report};
+use crate::framework::{Permit, Reservation};
+use crate::hints::ClusterEvent;
+use crate::queue::Waiting;
+
+/// Kubernetes' default `bindTimeoutSeconds`.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(600);
+const LEASE_LOST: &str = "the scheduler lost its lease";
+
+/// A Pod that is assumed on a node, with what plugins have reserved for it.
+pub(super) struct Placement {
+    waiting: Waiting,
+    node: String,
+    reservations: Vec<Box<dyn Reservation>>,
+    /// The lease epoch under which the node was chosen. Under a later one, its resources may belong to another Pod.
+    epoch: Option<i64>,
+    span: tracing::Span,
+    pub(super) deadline: Instant,
+}
+
+impl Scheduler {
+    /// Reserves the node's resources and the plugins' for the Pod, and starts its binding cycle.
+    pub(super) fn reserve(&mut self, waiting: Waiting, node: String, reservations: Vec<Box<dyn Reservation>>) {
+        self.cache.assume(waiting.pod.clone(), &node);
+        reservations.iter().for_each(|reservation| reservation.reserve(&mut self.cache));
+        let (epoch, span, deadline) = (self.leading, tracing::Span::current(), Instant::now() + PERMIT_TIMEOUT);
+        let placement = Box::new(Placement { waiting, node, reservations, epoch, span, deadline });
+        if placement.reservations.is_empty() { self.bind(placement) } else { self.pre_bind(placement) }
+    }
+
+    fn pre_bind(&mut self, placement: Box<Placement>) {
+        let Some(fence) = self.fence(&placement.waiting.pod) else {
+            return self.unreserve(*placement, failed(LEASE_LOST));
+        };
+        let client = &self.parts.client;
+        let steps: Vec<_> = placement.reservations.iter().map(|one| (one.plugin(), one.pre_bind(client))).collect();
+        let span = placement.span.in_scope(|| trireme_telemetry::span("pre-bind").start());
+        let writes = async move {
+            for (plugin, step) in steps {
+                step.await.map_err(|error| failed(plugin_failure(plugin, &error.to_string())))?;
+            }
+            Ok(())
+        };
+        let writes = context::fenced(fence, writes).instrument(span);
+        self.write_in_slot(async move { Report::PreBound(placement, writes.await) });
+    }
+
+    pub(super) fn pre_bound(&mut self, placement: Box<Placement>, result: Result<(), Failure>) {
+        self.bindings -= 1;
+        match result {
+            Ok(()) => {
+                self.awaiting_permit.push_back(placement);
+                self.check_permits();
+            }
+            Err(failure) => self.unreserve(*placement, failure),
+        }
+    }
+
+    /// Moves on the waiting Pods that are permitted, as far as there are free slots, and those that never will be.
+    pub(super) fn check_permits(&mut self) {
+        for placement in std::mem::take(&mut self.awaiting_permit) {
+            match self.permit(&placement) {
+                Permit::Allow if self.has_bind_slot() => self.bind(placement),
+                Permit::Allow | Permit::Wait => self.awaiting_permit.push_back(placement),
+                Permit::Deny(why) => self.unreserve(*placement, failed(why)),
+            }
+        }
+    }
+
+    fn permit(&self, placement: &Placement) -> Permit {
+        let uid = placement.waiting.pod.uid();
+        if placement.epoch != self.leading {
+            return Permit::Deny(LEASE_LOST.to_owned());
+        }
+        if !self.cache.is_assumed(uid) {
+            return Permit::Deny("the pod was deleted or bound elsewhere".to_owned());
+        }
+        let Some(node) = self.cache.node(&placement.node) else {
+            return Permit::Deny(format!("node {:?} not found", placement.node));
+        };
+        let mut permit = Permit::Allow;
+        for reservation in &placement.reservations {
+            let denied = |why: &str| Permit::Deny(plugin_failure(reservation.plugin(), why));
+            match reservation.permit(&self.cache, node) {
+                Permit::Allow => {}
+                Permit::Wait if Instant::now() < placement.deadline => permit = Permit::Wait,
+                Permit::Wait => return denied("binding volumes: context deadline exceeded"),
+                Permit::Deny(why) => return denied(&why),
+            }
+        }
+        permit
+    }
+
+    fn bind(&mut self, placement: Box<Placement>) {
+        let Some(fence) = self.fence(&placement.waiting.pod) else {
+            return self.unreserve(*placement, failed(LEASE_LOST));
+        };
+        let (client, claim) = (self.parts.client.clone(), self.parts.claim.clone());
+        let binder = Binder { client, claim, fence, recorder: self.recorder.clone() };
+        let (pod, node, span) = (placement.waiting.pod.clone(), placement.node.clone(), placement.span.clone());
+        self.write_in_slot(async move { Report::Bound(placement, binder.bind(&pod, &node).instrument(span).await) });
+    }
+
+    pub(super) fn bound(&mut self, placement: Placement, result: Result<(), Failure>) {
+        self.bindings -= 1;
+        match result {
+            Ok(()) => {
+                let Waiting { pod, since, .. } = &placement.waiting;
+                metrics::histogram!("scheduler_pod_scheduling_sli_duration_seconds")
+                    .record(since.elapsed().as_secs_f64());
+                self.queue.done(pod.uid());
+            }
+            Err(failure) => self.unreserve(placement, failure),
+        }
+        self.check_permits();
+    }
+
+    fn write_in_slot(&mut self, write: impl Future<Output = Report> + Send + 'static) {
+        self.bindings += 1;
+        let reports = self.reports.clone();
+        self.parts.tasks.spawn("bind", async move {
+            let _ = reports.send(write.await).await;
+        });
+    }
+
+    /// Releases what the Pod had reserved, wakes the Pods that can use it, and requeues the Pod unless it is gone.
+    fn unreserve(&mut self, placement: Placement, failure: Failure) {
+        let Placement { waiting, node, reservations, span, .. } = placement;
+        let (pod, Failure { gone, why }) = (waiting.pod.clone(), failure);
+        attempted("error");
+        span.fail(why.clone());
+        reservations.iter().rev().for_each(|reservation| reservation.unreserve(&mut self.cache));
+        let bound_meanwhile = self.cache.pod(pod.uid()).is_some() && !self.cache.is_assumed(pod.uid());
+        self.cache.forget(pod.uid());
+        let released = ClusterEvent::PodGone { pod: pod.clone(), node: self.cache.node(&node).cloned() };
+        self.happened(&released, &Wakes::default());
+        if gone || bound_meanwhile {
+            return self.queue.done(pod.uid());
+        }
+        let Some(pod) = self.queue.errored(waiting, Instant::now()) else { return };
+        self.nominated(&pod);
+        tracing::warn!(pod = %pod.key(), "failed to bind: {why}");
+        span.in_scope(|| self.tell_failure(&pod, report::Reason::SchedulerError, why, None));
+    }
+}
+
+/// Kubernetes waits for volumes within PreBind, so its messages name that phase for Permit too.
+fn plugin_failure(plugin: &str, why: &str) -> String {
+    format!("running PreBind plugin {plugin:?}: {why}")
+}

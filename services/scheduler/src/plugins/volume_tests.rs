@@ -1,0 +1,186 @@
+//! The volume plugins together, from filtering to Permit.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use trireme_client::Change;
+use trireme_client::storage::{BIND_COMPLETED, SELECTED_NODE};
+use trireme_machinery::labels::Selector;
+use trireme_machinery::tree;
+
+use super::Profile;
+use crate::algorithm::{self, CycleState, First};
+use crate::cache::Cache;
+use crate::framework::{Ask, Permit, Reservation};
+use crate::hints::StorageEvent;
+use crate::model::{HOSTNAME, PodInfo};
+use crate::testing::{node, pod};
+
+const DRIVER: &str = "disk.example.com";
+
+/// Nodes `a` and `b`, in zones of those names.
+struct World(Cache);
+
+impl World {
+    fn new(objects: impl IntoIterator<Item = Value>) -> Self {
+        let mut world = Self(Cache::default());
+        for name in ["a", "b"] {
+            world.0.set_node(node(name).label("topology.kubernetes.io/zone", name).build());
+        }
+        objects.into_iter().for_each(|object| world.set(object));
+        world
+    }
+
+    fn set(&mut self, object: Value) {
+        fn added<K: serde::de::DeserializeOwned>(object: Value) -> Change<K> {
+            Change::Added(Arc::new(serde_json::from_value(object).unwrap()))
+        }
+        let event = match tree::text(&object, &["kind"]) {
+            "PersistentVolumeClaim" => StorageEvent::Claim(added(object)),
+            "PersistentVolume" => StorageEvent::Volume(added(object)),
+            "StorageClass" => StorageEvent::Class(added(object)),
+            "CSIDriver" => StorageEvent::Driver(added(object)),
+            "CSINode" => StorageEvent::CsiNode(added(object)),
+            _ => StorageEvent::Capacity(added(object)),
+        };
+        self.0.storage_mut().apply(&event);
+    }
+
+    /// Schedules and reserves a Pod that uses the claim.
+    fn place(&mut self, claim: &str) -> Result<(String, Vec<Box<dyn Reservation>>), String> {
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]);
+        self.place_pod(&pod(claim).set(&["spec", "volumes"], volumes).info())
+    }
+
+    fn place_pod(&mut self, pod: &Arc<PodInfo>) -> Result<(String, Vec<Box<dyn Reservation>>), String> {
+        let (profile, snapshot, replicas) = (Profile::default(), self.0.snapshot(), Selector::nothing());
+        let ask = Ask { pod, snapshot: &snapshot, replicas: &replicas };
+        let state = CycleState::new(&profile, ask).map_err(|why| why.refusal.unwrap())?;
+        let feasible = state.filter(&mut 0).map_err(|why| why.rejections["a"].reasons.join(", "))?;
+        let node = algorithm::score(&profile, ask, &feasible.nodes, &mut First);
+        let reservations = state.reservations(node);
+        self.0.assume(pod.clone(), node.name());
+        reservations.iter().for_each(|reservation| reservation.reserve(&mut self.0));
+        Ok((node.name().to_owned(), reservations))
+    }
+
+    /// The node, or why node `a` was rejected.
+    fn outcome(&mut self, claim: &str) -> String {
+        self.place(claim).map_or_else(|why| why, |(node, _)| node)
+    }
+}
+
+fn with(mut object: Value, path: &[&str], value: Value) -> Value {
+    tree::set(&mut object, path, value);
+    object
+}
+
+fn class(provisioner: &str) -> Value {
+    json!({"kind": "StorageClass", "metadata": {"name": "late"}, "provisioner": provisioner,
+        "volumeBindingMode": "WaitForFirstConsumer"})
+}
+
+fn claim(name: &str) -> Value {
+    json!({"kind": "PersistentVolumeClaim", "metadata": {"name": name, "namespace": "default", "uid": name},
+        "spec": {"storageClassName": "late", "resources": {"requests": {"storage": "1Gi"}}}})
+}
+
+fn bound(claim: Value, volume: &str) -> Value {
+    let claim = with(claim, &["metadata", "annotations", BIND_COMPLETED], json!("yes"));
+    with(claim, &["spec", "volumeName"], json!(volume))
+}
+
+fn volume(name: &str, node: &str) -> Value {
+    let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [node]}]});
+    json!({"kind": "PersistentVolume", "metadata": {"name": name}, "status": {"phase": "Available"},
+        "spec": {"storageClassName": "late", "capacity": {"storage": "1Gi"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}})
+}
+
+fn driver(spec: Value) -> Value {
+    json!({"kind": "CSIDriver", "metadata": {"name": DRIVER}, "spec": spec})
+}
+
+#[test]
+fn a_reserved_volume_goes_to_no_other_pod_until_it_is_unreserved() {
+    let mut world = World::new([class("kubernetes.io/no-provisioner"), volume("v", "b"), claim("x"), claim("y")]);
+    let (node, reservations) = world.place("x").unwrap();
+    assert_eq!(node, "b");
+    assert_eq!(world.outcome("y"), "node(s) didn't find available persistent volumes to bind");
+    reservations[0].unreserve(&mut world.0);
+    assert_eq!(world.outcome("y"), "b");
+}
+
+#[test]
+fn a_pod_waits_until_its_volume_is_provisioned_on_the_selected_node() {
+    let mut world = World::new([class(DRIVER), claim("x")]);
+    let (node, reservations) = world.place("x").unwrap();
+    let permit = |world: &World| reservations[0].permit(&world.0, world.0.node(&node).unwrap());
+    assert_eq!(permit(&world), Permit::Wait);
+
+    let newer = with(claim("x"), &["metadata", "resourceVersion"], json!("2"));
+    world.set(bound(with(newer.clone(), &["metadata", "annotations", SELECTED_NODE], json!(node)), "v"));
+    assert_eq!(permit(&world), Permit::Wait, "the volume has not been seen yet");
+    world.set(volume("v", &node));
+    assert_eq!(permit(&world), Permit::Allow);
+    world.set(newer);
+    assert_eq!(permit(&world), Permit::Deny(r#"binding volumes: provisioning failed for PVC "x""#.to_owned()));
+}
+
+#[test]
+fn provisioning_follows_the_selected_node_the_allowed_topologies_and_the_capacity() {
+    let selected = with(claim("x"), &["metadata", "annotations", SELECTED_NODE], json!("b"));
+    assert_eq!(World::new([class(DRIVER), selected]).outcome("x"), "b");
+
+    let topologies = json!([{"matchLabelExpressions": [{"key": HOSTNAME, "values": ["b"]}]}]);
+    assert_eq!(World::new([with(class(DRIVER), &["allowedTopologies"], topologies), claim("x")]).outcome("x"), "b");
+
+    let capacity = |node: &str, size: &str| {
+        json!({"metadata": {"name": node}, "storageClassName": "late", "capacity": size,
+            "nodeTopology": {"matchLabels": {HOSTNAME: node}}})
+    };
+    let mut world =
+        World::new([class(DRIVER), driver(json!({"storageCapacity": true})), claim("x"), capacity("a", "1Mi")]);
+    assert_eq!(world.outcome("x"), "node(s) did not have enough free storage");
+    world.set(capacity("a", "2Gi"));
+    world.set(capacity("b", "20Gi"));
+    assert_eq!(world.outcome("x"), "b");
+}
+
+#[test]
+fn a_bound_volume_restricts_by_node_affinity_and_zone() {
+    let outcome = |volume| World::new([bound(claim("x"), "v"), volume]).outcome("x");
+    let zoned =
+        |zones| with(volume("v", "a"), &["metadata", "labels", "failure-domain.beta.kubernetes.io/zone"], zones);
+    assert_eq!(outcome(volume("v", "b")), "b");
+    assert_eq!(outcome(volume("v", "c")), "node(s) didn't match PersistentVolume's node affinity");
+    assert_eq!(outcome(zoned(json!("c__a"))), "a");
+    assert_eq!(outcome(zoned(json!("b"))), "node(s) had no available volume zone");
+}
+
+#[test]
+fn a_driver_is_limited_only_where_it_is_listed_and_required_only_on_request() {
+    let drivers = json!([{"name": DRIVER, "nodeID": "a", "allocatable": {"count": 1}}]);
+    let csi_node = json!({"kind": "CSINode", "metadata": {"name": "a"}, "spec": {"drivers": drivers}});
+    let mut world = World::new([class(DRIVER), csi_node, claim("x"), claim("y")]);
+    world.set(driver(json!({"preventPodSchedulingIfMissing": true})));
+    assert_eq!(world.outcome("x"), "a");
+    assert_eq!(world.outcome("y"), "node(s) exceed max volume count");
+    world.set(driver(json!({})));
+    assert_eq!(world.outcome("y"), "b");
+}
+
+#[test]
+fn an_ephemeral_volume_needs_a_claim_that_its_pod_owns() {
+    let volumes = json!([{"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}}]);
+    let pod = pod("p").set(&["spec", "volumes"], volumes).info();
+    let mut world = World::new([class(DRIVER)]);
+    let waiting = r#"waiting for ephemeral volume controller to create the persistentvolumeclaim "p-v""#;
+    assert_eq!(world.place_pod(&pod).err().unwrap(), waiting);
+    world.set(claim("p-v"));
+    let foreign = "PVC default/p-v was not created for pod default/p (pod is not owner)";
+    assert_eq!(world.place_pod(&pod).err().unwrap(), foreign);
+    let owners = json!([{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "p", "controller": true}]);
+    world.set(with(claim("p-v"), &["metadata", "ownerReferences"], owners));
+    assert!(world.place_pod(&pod).is_ok());
+}
