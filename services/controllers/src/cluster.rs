@@ -21,19 +21,19 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use k8s_openapi::api::resource::v1::DeviceClass;
-use k8s_openapi::api::storage::v1::VolumeAttributesClass;
+use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttributesClass};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use trireme_client::informer::Builder;
 use trireme_client::{
     Api, ApiResource, Client, Clock, Controller, DynObject, EventRecorder, Informer, Kept, Known, ServiceAccounts,
-    ShardLease, Store, Tasks,
+    ShardLease, Store, Tasks, storage,
 };
 
 use crate::common::{owner, pods};
 use crate::informers::Informers;
 use crate::leases::Leases;
 use crate::slim::Pod;
-use crate::{Config, bootstrap};
+use crate::{Config, bootstrap, token_secrets, volumes};
 
 /// Index of pods by the uid of their controller; pods without one are at [`orphans_of`] their namespace.
 pub(crate) const POD_CONTROLLER: &str = "controller";
@@ -43,6 +43,10 @@ pub(crate) const POD_NODE: &str = "node";
 pub(crate) const POD_CLAIM: &str = "claim";
 /// Index of ReplicaSets, ReplicationControllers and Jobs by the uid of their controller.
 pub(crate) const OWNER: &str = "owner";
+/// Index of all claims by the volume that they name; those that name none are at the empty string.
+pub(crate) const CLAIM_VOLUME: &str = "volume";
+/// Index of PersistentVolumes by `namespace/claim` of their `claimRef`.
+pub(crate) const VOLUME_CLAIM: &str = "claim";
 /// Index of EndpointSlices by `namespace/service`.
 pub(crate) const SLICE_SERVICE: &str = "service";
 
@@ -72,6 +76,8 @@ pub(crate) struct Cluster {
     /// None: this is the only worker.
     leases: Option<Leases>,
     informers: Arc<Informers>,
+    /// The leader's cluster-wide informers of kinds that are also cached by shard.
+    cluster_wide: Arc<Informers>,
 }
 
 impl Cluster {
@@ -83,7 +89,8 @@ impl Cluster {
         leases: Option<Leases>,
     ) -> Self {
         let reader = client.clone();
-        Self { client, reader, accounts, clock: Clock::system(), tasks, config, leases, informers: Arc::default() }
+        let (informers, cluster_wide) = (Arc::default(), Arc::default());
+        Self { client, reader, accounts, clock: Clock::system(), tasks, config, leases, informers, cluster_wide }
     }
 
     /// The same for a controller that writes as this service account of kube-system.
@@ -251,6 +258,11 @@ impl Cluster {
         self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
+    /// The Secrets that hold service account tokens: for one controller.
+    pub(crate) fn token_secrets(&self) -> Informer<Secret> {
+        self.sharded().fields(format!("type={}", token_secrets::TYPE)).start(&self.tasks)
+    }
+
     // --- in every worker
 
     /// Without the images they have, which are most of a Node: write none as it is here.
@@ -292,6 +304,11 @@ impl Cluster {
     }
 
     pub(crate) fn volumes(&self) -> Informer<PersistentVolume> {
+        let claim = |volume: &PersistentVolume| volumes::claim_key(volume).iter().map(ToString::to_string).collect();
+        self.informers.shared(|| self.whole().index(VOLUME_CLAIM, claim).start(&self.tasks))
+    }
+
+    pub(crate) fn storage_classes(&self) -> Informer<StorageClass> {
         self.informers.shared(|| self.whole().start(&self.tasks))
     }
 
@@ -326,12 +343,10 @@ impl Cluster {
         self.reader.dynamic(&CustomResourceDefinition::resource(), "")
     }
 
-    /// The claims of all namespaces, with `keep` alone: for one controller.
-    pub(crate) fn all_claims(
-        &self,
-        keep: impl Fn(&mut PersistentVolumeClaim) + Send + Sync + 'static,
-    ) -> Informer<PersistentVolumeClaim> {
-        self.whole().transform(keep).start(&self.tasks)
+    /// The claims of all namespaces.
+    pub(crate) fn all_claims(&self) -> Informer<PersistentVolumeClaim> {
+        let volume = |claim: &PersistentVolumeClaim| vec![storage::volume_name(claim).unwrap_or_default().to_owned()];
+        self.cluster_wide.shared(|| self.whole().index(CLAIM_VOLUME, volume).start(&self.tasks))
     }
 
     /// The metadata of all objects of a resource, as `informer` wants them: for one controller.

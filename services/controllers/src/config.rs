@@ -76,8 +76,9 @@ pub struct Config {
     /// How long such certificates are good at most.
     #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = parse_duration)]
     pub cluster_signing_duration: Duration,
-    /// Key for tokens in Secrets (taken, not used yet: the API server signs tokens).
-    #[arg(long, value_name = "FILE", hide = true)]
+    /// Private key (P-256 or RSA) that signs the tokens of service account token Secrets. Without it, or with an empty name,
+    /// such Secrets are not filled in.
+    #[arg(long, value_name = "FILE", value_parser = path_or_empty)]
     pub service_account_private_key_file: Option<PathBuf>,
     /// Range of Service addresses (taken for compatibility: nodes are never given addresses of it).
     #[arg(long, value_name = "CIDR", hide = true)]
@@ -94,6 +95,9 @@ pub struct Config {
     /// How often what namespaces use of their quotas is counted although nothing happened; 0: never.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     pub resource_quota_sync_period: Duration,
+    /// The flags of the HorizontalPodAutoscaler controller.
+    #[command(flatten)]
+    pub autoscaler: crate::autoscaler::Config,
     /// Reconciles at once, of each controller.
     #[arg(long, value_name = "N", default_value_t = 5)]
     pub concurrent_syncs: usize,
@@ -157,12 +161,18 @@ impl Config {
         (is_named(certificate) && is_named(key)).then_some((certificate, key))
     }
 
+    /// The key that signs the tokens in Secrets, if there is one.
+    pub(crate) fn token_key_file(&self) -> Option<&Path> {
+        self.service_account_private_key_file.as_deref().filter(|file| !file.as_os_str().is_empty())
+    }
+
     /// What this worker does, the same for all that do the same.
     pub(crate) fn list(&self) -> String {
         let left_out = [
             (self.root_ca_file.is_none(), "-root-ca-certificate-publisher"),
             (self.signing_files().is_none(), "-certificatesigningrequest-signing"),
             (!self.allocate_node_cidrs, "-nodeipam"),
+            (self.token_key_file().is_none(), "-serviceaccount-token"),
         ];
         let left_out = left_out.iter().filter(|(is, _)| *is).map(|(_, name)| *name);
         let mut all: Vec<&str> = self.controllers.iter().map(String::as_str).chain(left_out).collect();

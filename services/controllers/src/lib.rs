@@ -15,6 +15,7 @@
 //! replaces; names of what is created are chosen once; deletes name the uid.
 
 mod admission_policies;
+mod autoscaler;
 mod bootstrap;
 mod catalog;
 mod certificates;
@@ -23,6 +24,8 @@ mod common;
 mod config;
 mod cronjob;
 mod daemonset;
+#[cfg(test)]
+mod decoding_tests;
 mod deployment;
 mod disruption;
 mod endpoints;
@@ -42,8 +45,11 @@ mod root_ca;
 mod service_account;
 mod slim;
 mod statefulset;
+mod token_secrets;
+mod volumes;
 
 use std::future::Future;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -126,6 +132,7 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
     add("ttl-after-finished", "ttl-after-finished-controller", workers, &job::ttl::controller);
     add("disruption", "disruption-controller", workers, &disruption::controller);
     add("disruption", "disruption-controller", 1, &disruption::stale::controller);
+    add("horizontalpodautoscaler", "horizontal-pod-autoscaler", workers, &autoscaler::controller);
     add("endpointslice", "endpointslice-controller", workers, &endpointslice::controller);
     add("endpointslice-mirroring", "endpointslicemirroring-controller", workers, &endpointslice::mirroring::controller);
     add("clusterrole-aggregation", "clusterrole-aggregation-controller", 1, &role_aggregation::controller);
@@ -143,6 +150,11 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
     let policies = "validatingadmissionpolicy-status";
     add(policies, "validatingadmissionpolicy-status-controller", 1, &admission_policies::controller);
     add("persistentvolumeclaim-protection", "pvc-protection-controller", workers, &protection::claims::controller);
+    add("persistentvolumeclaim-protection", "pvc-protection-controller", workers, &protection::usage::controller);
+    // One worker, since concurrent claims would pick the same volume and all but one would have to retry.
+    add("persistentvolume-binder", "persistent-volume-binder", 1, &volumes::binder::controller);
+    add("persistentvolume-binder", "persistent-volume-binder", workers, &volumes::reclaimer::controller);
+    add("ephemeral-volume", "ephemeral-volume-controller", workers, &volumes::ephemeral::controller);
     add("persistentvolume-protection", "pv-protection-controller", 1, &protection::volumes::controller);
     let classes = "volumeattributesclass-protection";
     add(classes, "volumeattributesclass-protection-controller", 1, &protection::classes::controller);
@@ -166,10 +178,19 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
         let ranges = nodes::ipam::Ranges::parse(cidr, config.node_cidr_mask_size).map_err(anyhow::Error::msg)?;
         add("nodeipam", "node-controller", 1, &move |cluster| nodes::ipam::controller(cluster, ranges));
     }
-    if let Some(path) = &config.root_ca_file {
-        let authority = std::fs::read_to_string(path).with_context(|| format!("--root-ca-file {}", path.display()))?;
+    let read =
+        |path: &Path| std::fs::read_to_string(path).with_context(|| format!("--root-ca-file {}", path.display()));
+    let root_ca = config.root_ca_file.as_deref().map(read).transpose()?;
+    if let Some(authority) = root_ca.clone() {
         let make = move |cluster: &Cluster| root_ca::controller(cluster, authority.clone());
         add("root-ca-certificate-publisher", "root-ca-cert-publisher", 1, &make);
+    }
+    if let Some(path) = config.token_key_file().filter(|_| config.enabled(token_secrets::NAME)) {
+        let load = || token_secrets::Signer::from_pem(&std::fs::read(path)?);
+        let signer = load().with_context(|| format!("--service-account-private-key-file {}", path.display()))?;
+        // As in Kubernetes, this controller has no service account and uses the worker's own credentials.
+        let (controller, reconciler) = token_secrets::controller(cluster, signer, root_ca);
+        running.push((token_secrets::NAME, Box::pin(controller.run(workers, reconciler))));
     }
     if config.enabled("resourcequota") {
         let work = quota::run(cluster.acting_as("resourcequota-controller"), workers);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use trireme_client::{Action, Change, Client, Controller, Object, ObjectKey, ReconcileError, Reconciler, Store};
 
@@ -21,7 +21,7 @@ struct Classes {
 
 /// The controller and its work.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
-    let (classes, claims, volumes) = (cluster.volume_classes(), cluster.all_claims(strip), cluster.volumes());
+    let (classes, claims, volumes) = (cluster.volume_classes(), cluster.all_claims(), cluster.volumes());
     let controller = cluster
         .leading(NAME)
         .watch(&classes, |class| if concerns(class, FINALIZER) { vec![class.key()] } else { Vec::new() })
@@ -34,17 +34,6 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         volumes: volumes.store(),
     };
     (controller, Arc::new(reconciler))
-}
-
-/// Of a claim only its classes are looked at.
-fn strip(claim: &mut PersistentVolumeClaim) {
-    claim.metadata.annotations = None;
-    claim.metadata.labels = None;
-    claim.metadata.owner_references = None;
-    if let Some(spec) = claim.spec.take() {
-        let volume_attributes_class_name = spec.volume_attributes_class_name;
-        claim.spec = Some(PersistentVolumeClaimSpec { volume_attributes_class_name, ..Default::default() });
-    }
 }
 
 /// The classes of a claim: the one that is wanted, the one it has, and the one it is just getting.

@@ -3,6 +3,7 @@
 
 pub(crate) mod claims;
 pub(crate) mod classes;
+pub(crate) mod usage;
 pub(crate) mod volumes;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
