@@ -180,6 +180,31 @@ impl Identity {
         Self::client("dns", AuthorityName::Cluster, "system:kube-dns", None)
     }
 
+    /// `trireme:local-path`, the volume provisioner of every node.
+    #[must_use]
+    pub fn local_path() -> Self {
+        Self::client("local-path", AuthorityName::Cluster, "trireme:local-path", None)
+    }
+
+    /// `trireme:metrics-server`, as a client of the API server and of kubelets.
+    #[must_use]
+    pub fn metrics_server() -> Self {
+        Self::client("metrics-server", AuthorityName::Cluster, "trireme:metrics-server", None)
+    }
+
+    /// The metrics server's serving certificate. The aggregator verifies the name of its Service.
+    #[must_use]
+    pub fn metrics_server_serving() -> Self {
+        Self {
+            file: "metrics-server-serving".to_owned(),
+            authority: AuthorityName::Cluster,
+            common_name: "trireme-metrics-server".to_owned(),
+            organization: None,
+            addresses: vec!["trireme-metrics-server.kube-system.svc".to_owned()],
+            usage: Usage::Server,
+        }
+    }
+
     /// A node's kubelet as a client: `system:node:<name>` in `system:nodes`.
     #[must_use]
     pub fn kubelet(node: &str) -> Self {

@@ -8,7 +8,7 @@ const CLUSTER_ROLES: &str = include_str!("policy/cluster-roles.txt");
 const CLUSTER_ROLE_BINDINGS: &str = include_str!("policy/cluster-role-bindings.txt");
 const ROLES: &str = include_str!("policy/roles.txt");
 const ROLE_BINDINGS: &str = include_str!("policy/role-bindings.txt");
-/// Ours: workers and their claims, the cluster's DNS, who says how far it is.
+/// Trireme-specific: shard leases, sync leases, and the built-in DNS, volume provisioner and metrics server.
 const OWN_CLUSTER_ROLES: &str = include_str!("policy/own-cluster-roles.txt");
 const OWN_CLUSTER_ROLE_BINDINGS: &str = include_str!("policy/own-cluster-role-bindings.txt");
 const OWN_ROLES: &str = include_str!("policy/own-roles.txt");

@@ -80,7 +80,11 @@ pub(super) fn is_component(user: &UserInfo) -> bool {
     let in_kube_system = user.service_account().is_some_and(|(namespace, _)| namespace == "kube-system");
     let known = matches!(
         user.name.as_str(),
-        "system:kube-scheduler" | "system:kube-controller-manager" | "system:kube-proxy" | "system:apiserver"
+        "system:kube-scheduler"
+            | "system:kube-controller-manager"
+            | "system:kube-proxy"
+            | "system:apiserver"
+            | "trireme:local-path"
     );
     known || in_kube_system || user.node_name().is_some()
 }
