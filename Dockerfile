@@ -40,7 +40,7 @@ RUN apt-get update -qq \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends ca-certificates wget \
     && rm -rf /var/lib/apt/lists/* \
     && install -d -o 65532 -g 65532 /pki /var/lib/trireme \
-    && for service in store apiserver scheduler controllers dns kubelet network proxy; \
+    && for service in store apiserver scheduler controllers dns metrics-server kubelet network proxy local-path; \
     do ln -s trireme "/usr/local/bin/trireme-$service"; done
 
 FROM base AS service
@@ -62,11 +62,14 @@ ENTRYPOINT ["trireme-controllers"]
 FROM service AS dns
 ENTRYPOINT ["trireme-dns"]
 
+FROM service AS metrics-server
+ENTRYPOINT ["trireme-metrics-server"]
+
 FROM service AS pki
 USER root
 RUN install -d -o 65532 -g 65532 \
     /shares/store-1 /shares/store-2 /shares/store-3 /shares/bus /shares/apiserver /shares/scheduler \
-    /shares/controllers /shares/dns /shares/node /shares/cli
+    /shares/controllers /shares/dns /shares/metrics-server /shares/node /shares/cli
 USER 65532:65532
 ENTRYPOINT ["trireme", "pki"]
 

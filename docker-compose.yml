@@ -92,6 +92,7 @@ services:
       - pki-scheduler:/shares/scheduler
       - pki-controllers:/shares/controllers
       - pki-dns:/shares/dns
+      - pki-metrics-server:/shares/metrics-server
       - pki-node:/shares/node
       - pki-cli:/shares/cli
 
@@ -243,6 +244,7 @@ services:
       - --cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
       - --node-monitor-grace-period=40s
       - --root-ca-file=/pki/ca.crt
+      - --service-account-private-key-file=/pki/sa.key
       - --cluster-signing-cert-file=/pki/ca.crt
       - --cluster-signing-key-file=/pki/ca.key
     volumes: ["pki-controllers:/pki:ro"]
@@ -276,6 +278,35 @@ services:
         limits:
           memory: 256m
 
+  # Serves metrics.k8s.io, for `kubectl top` and autoscaling.
+  metrics-server:
+    <<: *service
+    image: trireme.local/metrics-server:0.1.0
+    build:
+      target: metrics-server
+    depends_on:
+      balancer: *healthy
+    command:
+      - --kubeconfig=/pki/metrics-server.kubeconfig
+      - --resources-endpoint=https://balancer:6444
+      - --tls-cert-file=/pki/metrics-server-serving.crt
+      - --tls-private-key-file=/pki/metrics-server-serving.key
+      - --tls-ca-file=/pki/ca.crt
+      - --kubelet-certificate-authority=/pki/ca.crt
+      - --kubelet-client-certificate=/pki/metrics-server.crt
+      - --kubelet-client-key=/pki/metrics-server.key
+      - --requestheader-client-ca-file=/pki/front-proxy-ca.crt
+      - --requestheader-allowed-names=front-proxy-client
+    volumes: ["pki-metrics-server:/pki:ro"]
+    healthcheck:
+      <<: *health
+      test: [CMD, wget, --no-proxy, -qO, /dev/null, "http://127.0.0.1:10263/readyz"]
+    deploy:
+      replicas: ${TRIREME_METRICS_SERVER:-1}
+      resources:
+        limits:
+          memory: 256m
+
   # A machine of the cluster, with a containerd of its own: docker compose up --detach --scale node=3
   node:
     image: trireme.local/node:0.1.0
@@ -294,6 +325,7 @@ services:
       - --pool=${TRIREME_NETWORK:-10.87}.255.0/27
       - --resources-endpoint=https://balancer:6444
       - --registry-hosts=/etc/containerd/certs.d
+      - --set=local-path.default-storage-class=${TRIREME_DEFAULT_STORAGE_CLASS:-true}
       - --set=network.cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
       - --set=proxy.cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
       # The balancer reaches node ports at the address that Docker assigned.
@@ -309,7 +341,7 @@ services:
     stop_grace_period: 50s
     healthcheck:
       <<: *health
-      test: [CMD, wget, --no-proxy, -qO, /dev/null, "http://127.0.0.1:10248/readyz", "http://127.0.0.1:10256/readyz", "http://127.0.0.1:10261/readyz"]
+      test: [CMD, wget, --no-proxy, -qO, /dev/null, "http://127.0.0.1:10248/readyz", "http://127.0.0.1:10256/readyz", "http://127.0.0.1:10261/readyz", "http://127.0.0.1:10262/readyz"]
     deploy:
       resources:
         limits:
@@ -386,5 +418,6 @@ volumes:
   pki-scheduler:
   pki-controllers:
   pki-dns:
+  pki-metrics-server:
   pki-node:
   pki-cli:

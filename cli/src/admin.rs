@@ -32,6 +32,16 @@ impl Admin {
         self.send(Request::get(path), Bytes::new()).await
     }
 
+    /// The aggregated discovery document of all named groups.
+    pub(crate) async fn discovery(&self) -> anyhow::Result<Value> {
+        let accept = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+        self.send(Request::get("/apis").header(header::ACCEPT, accept), Bytes::new()).await
+    }
+
+    pub(crate) async fn delete(&self, path: &str) -> anyhow::Result<()> {
+        self.send(Request::delete(path), Bytes::new()).await.map(drop)
+    }
+
     /// Creates or updates an object by server-side apply.
     pub(crate) async fn apply(&self, path: &str, object: &Value) -> anyhow::Result<Value> {
         let request = Request::patch(format!("{path}?fieldManager=trireme&force=true&fieldValidation=Strict"));

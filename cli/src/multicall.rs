@@ -18,6 +18,8 @@ const SERVICES: &[(&str, Main)] = &[
     ("trireme-controllers", trireme_controllers::main),
     ("trireme-dns", trireme_dns::main),
     ("trireme-kubelet", trireme_kubelet::main),
+    ("trireme-local-path", trireme_local_path::main),
+    ("trireme-metrics-server", trireme_metrics_server::main),
     ("trireme-network", trireme_network::main),
     ("trireme-proxy", trireme_proxy::main),
     ("trireme-scheduler", trireme_scheduler::main),

@@ -1,5 +1,5 @@
-//! `trireme node`: a node that is a container of its own, as the Compose file has it: containerd, network agent, kubelet
-//! and proxy side by side in the container's network, each started again when it ends.
+//! `trireme node`: a node that is a container of its own, as the Compose file has it: containerd, network agent, kubelet,
+//! proxy and volume provisioner side by side in the container's network, each started again when it ends.
 //!
 //! `trireme up` starts the same processes itself, apart from each other; [`Parts`] says for both what they are started with.
 
@@ -75,7 +75,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     terminal::line(format_args!("this is {name} at {address}"))?;
     let parts = parts(options, &name, address)?;
     let archives = images::archives(options.images.as_deref())?;
-    let mut processes = [parts.containerd()?, parts.network(), parts.kubelet(), parts.proxy()];
+    let mut processes = [parts.containerd()?, parts.network(), parts.kubelet(), parts.proxy(), parts.local_path()];
     setting::apply(&options.set, &mut processes)?;
     let [containerd, others @ ..] = processes;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -131,12 +131,20 @@ fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Par
         instance: String::new(),
         cgroup: "/trireme".to_owned(),
         pages: Ipv4Addr::UNSPECIFIED,
-        ports: Ports { stream: 10_011, kubelet: 10_250, kubelet_pages: 10_248, proxy: 10_256, network: 10_261 },
+        ports: Ports {
+            stream: 10_011,
+            kubelet: 10_250,
+            kubelet_pages: 10_248,
+            proxy: 10_256,
+            network: 10_261,
+            local_path: 10_262,
+        },
         containerd: options.containerd.clone(),
         apparmor: false,
         common: Vec::new(),
         kubelet_client,
         proxy_client: client("proxy"),
+        local_path_client: client("local-path"),
         serving: Pair { cert: file(format!("{serving}.crt")), key: file(format!("{serving}.key")) },
         authority: file("ca.crt".to_owned()),
     })

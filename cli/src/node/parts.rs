@@ -69,6 +69,8 @@ pub(crate) struct Parts {
     pub(crate) kubelet_client: Vec<String>,
     /// How proxy and network agent do: they read all Nodes, a kubelet its own only.
     pub(crate) proxy_client: Vec<String>,
+    /// How the volume provisioner reaches the API server.
+    pub(crate) local_path_client: Vec<String>,
     /// The certificate that the kubelet serves with.
     pub(crate) serving: Pair,
     /// Who signs those that may ask it.
@@ -82,6 +84,7 @@ pub(crate) struct Ports {
     pub(crate) kubelet_pages: u16,
     pub(crate) proxy: u16,
     pub(crate) network: u16,
+    pub(crate) local_path: u16,
 }
 
 impl Parts {
@@ -148,6 +151,7 @@ impl Parts {
             format!("--hostname-override={}", self.name),
             format!("--node-ip={}", self.address),
             format!("--root-dir={}", self.folder.join("kubelet").display()),
+            self.local_path_dir_flag(),
             format!("--pod-log-dir={}", self.folder.join("pod-logs").display()),
             format!("--pod-manifest-path={}", self.folder.join("manifests").display()),
             format!("--container-runtime-endpoint=unix://{}", self.socket.display()),
@@ -166,6 +170,22 @@ impl Parts {
             format!("--health-bind-address={}:{port}", self.pages),
         ]);
         self.service("kubelet", port, arguments)
+    }
+
+    pub(crate) fn local_path(&self) -> Process {
+        let port = self.ports.local_path;
+        let mut arguments = self.local_path_client.clone();
+        arguments.extend([
+            format!("--hostname-override={}", self.name),
+            self.local_path_dir_flag(),
+            format!("--health-bind-address={}:{port}", self.pages),
+        ]);
+        self.service("local-path", port, arguments)
+    }
+
+    /// The provisioner creates volumes in this directory, and the kubelet mounts them from it.
+    fn local_path_dir_flag(&self) -> String {
+        format!("--local-path-dir={}", self.folder.join("local-path").display())
     }
 
     pub(crate) fn proxy(&self) -> Process {

@@ -56,7 +56,15 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         pki.issue(&Identity::kubelet_server(&name, &addresses))?;
         component(&pki, &options.dir, &options.server, &Identity::kubelet(&name))?;
     }
-    for identity in [Identity::scheduler(), Identity::controllers(), Identity::proxy(), Identity::dns()] {
+    pki.issue(&Identity::metrics_server_serving())?;
+    for identity in [
+        Identity::scheduler(),
+        Identity::controllers(),
+        Identity::proxy(),
+        Identity::dns(),
+        Identity::local_path(),
+        Identity::metrics_server(),
+    ] {
         component(&pki, &options.dir, &options.server, &identity)?;
     }
     let admin_server = options.admin_server.as_ref().unwrap_or(&options.server);

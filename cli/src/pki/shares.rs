@@ -1,6 +1,6 @@
 //! Who reads what of the keys and certificates: a folder for each service and each store member, so that one that is broken
 //! into gives away no more than its own name. Two are exceptions. Any node can come up as any of the pool, so all of them
-//! share the identities of all. And the controllers sign certificates, so they have the key of the cluster's authority.
+//! share the identities of all. And the controllers sign certificates and service account tokens, so they have both keys.
 
 use std::{fs, io, path::Path};
 
@@ -22,10 +22,11 @@ const SHARES: &[(&str, &[&str])] = &[
             "encryption.yaml",
         ],
     ),
-    ("controllers", &["ca.crt", "ca.key", "controllers.*"]),
+    ("controllers", &["ca.crt", "ca.key", "sa.key", "controllers.*"]),
     ("scheduler", &["ca.crt", "scheduler.*"]),
     ("dns", &["ca.crt", "dns.*"]),
-    ("node", &["ca.crt", "kubelet-*", "proxy.*"]),
+    ("metrics-server", &["ca.crt", "front-proxy-ca.crt", "metrics-server*"]),
+    ("node", &["ca.crt", "kubelet-*", "local-path.*", "proxy.*"]),
     ("cli", &["cli.kubeconfig"]),
 ];
 
@@ -99,6 +100,7 @@ mod tests {
             }
             assert_eq!(has(service, "cli.kubeconfig"), service == "cli", "the admin credentials of {service}");
             assert_eq!(has(service, "ca.key"), service == "controllers", "ca.key of {service}");
+            assert_eq!(has(service, "sa.key"), matches!(service, "apiserver" | "controllers"), "sa.key of {service}");
         }
         for (service, name) in [
             ("store-2", "store-store-2.key"),
@@ -107,6 +109,8 @@ mod tests {
             ("scheduler", "scheduler.kubeconfig"),
             ("node", "kubelet-node-2-server.crt"),
             ("node", "proxy.kubeconfig"),
+            ("node", "local-path.kubeconfig"),
+            ("metrics-server", "metrics-server-serving.key"),
         ] {
             assert!(has(service, name), "{service} lacks {name}");
         }

@@ -87,6 +87,7 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         ("  scheduler:", plan.scheduler()?),
         ("  controllers:", plan.controllers(1)?),
         ("  dns:", plan.dns()?),
+        ("  metrics-server:", plan.metrics_server()?),
     ] {
         let here = alike(process.arguments.iter().map(|flag| flag.replace(&keys, "/pki")));
         assert_eq!(in_file(heading), here, "{heading}");

@@ -8,6 +8,7 @@
 mod compose;
 mod examples;
 mod loopback;
+mod metrics_api;
 mod node;
 mod options;
 mod place;
@@ -105,6 +106,9 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     if parts.contains(&Part::Controllers) {
         process::stop(&state, &superfluous(process::names(&state)?, &processes))?;
     }
+    if options.no_metrics_server {
+        process::stop(&state, &[metrics_api::SERVER.to_owned()])?;
+    }
     if parts.contains(&Part::Containerd) {
         if !processes.iter().any(|process| process.name == loopback::RELAY) {
             process::stop(&state, &[loopback::RELAY.to_owned()])?;
@@ -132,6 +136,9 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
                 let check = async || admin::condition(&api.get(&format!("/api/v1/nodes/{name}")).await?, "Ready");
                 screen.step_async(&name, ready::until(&name, &all, &state, TIMEOUT, check)).await?;
             }
+        }
+        if parts.contains(&Part::Apiserver) && !instance.nodes.is_empty() {
+            metrics_api::settle(&api, &all, &state, &screen).await?;
         }
         // In a partial cluster Deployments may never become available.
         for (name, path) in examples::apply(&api, &examples).await?.iter().filter(|_| whole) {
@@ -255,6 +262,9 @@ fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyh
         if has(Part::Proxy) {
             processes.push(node.proxy()?);
         }
+        if has(Part::LocalPath) {
+            processes.push(node.local_path(!options.no_default_storage_class)?);
+        }
     }
     if has(Part::Controllers) {
         for n in 1..=options.controllers {
@@ -267,6 +277,9 @@ fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyh
     // Only Pods ask it, and there are none without nodes.
     if has(Part::Dns) && !plan.instance.nodes.is_empty() {
         processes.push(plan.dns()?);
+    }
+    if has(Part::MetricsServer) && !plan.instance.nodes.is_empty() {
+        processes.push(plan.metrics_server()?);
     }
     setting::apply(&options.set, &mut processes)?;
     Ok(processes)

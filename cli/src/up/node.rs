@@ -70,12 +70,14 @@ impl<'a> Node<'a> {
                 kubelet_pages: self.port("kubelet-health")?,
                 proxy: self.port("proxy")?,
                 network: self.port("network")?,
+                local_path: self.port("local-path")?,
             },
             containerd: self.plan.containerd.clone(),
             apparmor: true,
             common: self.plan.common(),
             kubelet_client: self.plan.client(&Identity::kubelet(&name), host)?,
             proxy_client: self.plan.client(&Identity::proxy(), host)?,
+            local_path_client: self.plan.client(&Identity::local_path(), host)?,
             serving: pki.issue(&Identity::kubelet_server(&name, &[address.to_string()]))?,
             authority: pki.authority_file(AuthorityName::Cluster),
             name,
@@ -97,6 +99,12 @@ impl<'a> Node<'a> {
         let resolv_conf = super::loopback::write_resolv_conf(self.plan)?;
         kubelet.arguments.extend(resolv_conf.map(|file| format!("--resolv-conf={}", file.display())));
         Ok(self.inside(kubelet))
+    }
+
+    pub(crate) fn local_path(&self, default_storage_class: bool) -> anyhow::Result<Process> {
+        let mut provisioner = self.parts()?.local_path();
+        provisioner.arguments.push(format!("--default-storage-class={default_storage_class}"));
+        Ok(self.inside(provisioner))
     }
 
     pub(crate) fn proxy(&self) -> anyhow::Result<Process> {

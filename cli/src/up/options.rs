@@ -47,6 +47,12 @@ pub(crate) struct Options {
     /// Do not apply the built-in example to a new cluster.
     #[arg(long, conflicts_with = "examples")]
     pub(crate) no_examples: bool,
+    /// Do not install the default StorageClass, local-path, and remove it if it was installed. Volumes are not affected.
+    #[arg(long)]
+    pub(crate) no_default_storage_class: bool,
+    /// Do not run the built-in metrics server, and stop it if it is running.
+    #[arg(long)]
+    pub(crate) no_metrics_server: bool,
     /// Directory of image archives (*.tar) to import, in addition to the built-in images.
     #[arg(long, value_name = "DIR")]
     pub(crate) images: Option<PathBuf>,
@@ -81,6 +87,10 @@ pub(crate) enum Part {
     Network,
     /// The cluster's DNS.
     Dns,
+    /// The volume provisioner of every node.
+    LocalPath,
+    /// The metrics server, for `kubectl top` and autoscaling.
+    MetricsServer,
 }
 
 impl Options {
@@ -91,6 +101,9 @@ impl Options {
         let mut parts: BTreeSet<Part> = asked.iter().copied().collect();
         if parts.contains(&Part::Kubelet) {
             parts.insert(Part::Containerd);
+        }
+        if self.no_metrics_server {
+            parts.remove(&Part::MetricsServer);
         }
         parts
     }

@@ -23,7 +23,7 @@ const PROGRAMS: &[(&[Part], &[&str])] = &[
 ];
 
 /// What runs on every node.
-const ON_NODE: &[Part] = &[Part::Containerd, Part::Kubelet, Part::Proxy, Part::Network];
+const ON_NODE: &[Part] = &[Part::Containerd, Part::Kubelet, Part::Proxy, Part::Network, Part::LocalPath];
 
 /// Whether one of the parts runs on nodes.
 pub(crate) fn on_node(parts: &BTreeSet<Part>) -> bool {

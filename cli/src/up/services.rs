@@ -49,14 +49,16 @@ pub(crate) fn worker(n: u8) -> String {
 /// Every port that the control plane and the nodes need.
 pub(crate) fn port_names(store_members: u8, workers: u8, nodes: impl Iterator<Item = u8>) -> Vec<String> {
     let mut names: Vec<String> =
-        ["resources", "nats", "scheduler", "dns", "dns-health", "relay"].map(str::to_owned).into();
+        ["resources", "nats", "scheduler", "dns", "dns-health", "metrics-server", "metrics-server-health", "relay"]
+            .map(str::to_owned)
+            .into();
     names.extend((1..=workers).map(worker));
     for n in 1..=store_members {
         names.extend(["", "peer", "health"].map(|role| store_port(n, role)));
     }
     for n in nodes {
-        names
-            .extend(["kubelet", "kubelet-health", "proxy", "network", "containerd-stream"].map(|s| format!("{s}-{n}")));
+        let ports = ["kubelet", "kubelet-health", "proxy", "network", "local-path", "containerd-stream"];
+        names.extend(ports.map(|port| format!("{port}-{n}")));
     }
     names
 }
@@ -209,6 +211,7 @@ impl Plan<'_> {
             "--cluster-cidr=10.244.0.0/16".to_owned(),
             "--node-monitor-grace-period=40s".to_owned(),
             format!("--root-ca-file={}", self.pki.authority_file(AuthorityName::Cluster).display()),
+            format!("--service-account-private-key-file={}", self.pki.service_account_key().display()),
             format!("--cluster-signing-cert-file={}", self.pki.authority_file(AuthorityName::Cluster).display()),
             format!("--cluster-signing-key-file={}", self.pki.authority_key(AuthorityName::Cluster).display()),
             format!("--health-bind-address=127.0.0.1:{port}"),
@@ -237,6 +240,29 @@ impl Plan<'_> {
             format!("--health-bind-address=127.0.0.1:{health}"),
         ]);
         Ok(self.process("dns", "dns", arguments, Ready::Http(LOOPBACK, health)))
+    }
+
+    /// Listens on the bridge, because an EndpointSlice cannot hold a loopback address.
+    pub(crate) fn metrics_server(&self) -> anyhow::Result<Process> {
+        let health = self.ports.get("metrics-server-health")?;
+        let identity = Identity::metrics_server();
+        let (client, serving) = (self.pki.issue(&identity)?, self.pki.issue(&Identity::metrics_server_serving())?);
+        let cluster = self.pki.authority_file(AuthorityName::Cluster);
+        let mut arguments = self.client(&identity, LOOPBACK)?;
+        arguments.extend([
+            format!("--bind-address={}", self.instance.host_address()),
+            format!("--secure-port={}", self.ports.get("metrics-server")?),
+            format!("--tls-cert-file={}", serving.cert.display()),
+            format!("--tls-private-key-file={}", serving.key.display()),
+            format!("--tls-ca-file={}", cluster.display()),
+            format!("--kubelet-certificate-authority={}", cluster.display()),
+            format!("--kubelet-client-certificate={}", client.cert.display()),
+            format!("--kubelet-client-key={}", client.key.display()),
+            format!("--requestheader-client-ca-file={}", self.pki.authority_file(AuthorityName::FrontProxy).display()),
+            "--requestheader-allowed-names=front-proxy-client".to_owned(),
+            format!("--health-bind-address=127.0.0.1:{health}"),
+        ]);
+        Ok(self.process("metrics-server", "metrics-server", arguments, Ready::Http(LOOPBACK, health)))
     }
 
     /// How a component reaches the API server at `host`: its kubeconfig and the gRPC door.

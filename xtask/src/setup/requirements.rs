@@ -13,7 +13,7 @@ pub(super) const DOCKER: &[(&str, &str)] =
     &[("dockerd", "docker.io"), ("docker-init", "docker.io"), ("debootstrap", "debootstrap"), ("strip", "binutils")];
 
 /// The parts of `trireme up --only` that run on a node.
-pub(crate) const NODE_PARTS: &[&str] = &["containerd", "kubelet", "proxy", "network"];
+pub(crate) const NODE_PARTS: &[&str] = &["containerd", "kubelet", "proxy", "network", "local-path"];
 const RUNTIME_PARTS: &[&str] = &["containerd", "kubelet"];
 
 const BY_PART: &[(&[&str], Requirement<'static>)] = &[
