@@ -1,6 +1,6 @@
 //! Down and up again.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -16,10 +16,20 @@ fn uids(objects: &[Value]) -> BTreeSet<String> {
     objects.iter().map(|object| object["metadata"]["uid"].to_string()).collect()
 }
 
+/// The Pod with a claim of the default class is running, and `kubectl top` reports it.
+fn uses_storage_and_metrics(stack: &Stack) -> anyhow::Result<()> {
+    poll::until("the usage of the Pod with a claim", Duration::from_secs(120), || {
+        stack.kubectl("exec --namespace life reader -- /echo ls /data")?.ok()?;
+        stack.kubectl("top pod reader --namespace life")?.ok().map(drop)
+    })
+}
+
 #[test]
 fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     stack.apply_web("life")?;
+    stack.kubectl_with("apply --namespace life -f -", include_str!("../fixtures/claim.yaml"))?.ok()?;
+    uses_storage_and_metrics(&stack)?;
     let look = |stack: &Stack| {
         let what = ["nodes", "pods --namespace life", "services --all-namespaces", "deployments --all-namespaces"];
         what.iter().map(|what| Ok(uids(&stack.items(what)?))).collect::<anyhow::Result<Vec<_>>>()
@@ -37,6 +47,7 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     stack.rolled_out("life")?;
     assert_eq!(look(&stack)?, before);
+    uses_storage_and_metrics(&stack)?;
     let kept = jaeger::trace(&traced.first().context("no spans")?.trace)?;
     assert!(kept.len() >= traced.len(), "of {} spans Jaeger kept {}", traced.len(), kept.len());
     stack.kubectl("delete namespace life --wait=false")?.ok().map(drop)

@@ -17,6 +17,7 @@ mod faults;
 mod host;
 mod kubectl;
 mod life;
+mod metrics;
 mod pages;
 mod quotas;
 mod released_data;

@@ -1,9 +1,11 @@
-//! Storage that is deleted goes, but not while it is in use.
+//! Persistent volumes: the default StorageClass, and the protection of storage that is in use.
 
-use anyhow::bail;
+use std::fs;
+
+use anyhow::{bail, ensure};
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::LONG;
+use crate::support::{LONG, items, ready_pods};
 
 const STORAGE: &str = "
 apiVersion: v1
@@ -32,6 +34,52 @@ spec:
   containers: [{name: c, image: c}]
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 ";
+/// A claim without a class, and a Pod that mounts it.
+const READER: &str = include_str!("../fixtures/claim.yaml");
+const IMMEDIATE: &str = "
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: immediate}
+provisioner: local-path.trireme.io
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: unsupported}
+spec: {accessModes: [ReadWriteOnce], storageClassName: immediate, resources: {requests: {storage: 1Gi}}}
+";
+
+#[test]
+fn a_claim_without_a_class_has_a_directory_until_it_is_deleted() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::default())?;
+    poll::until("the service account of Pods", LONG, || cluster.apply(READER))?;
+    ready_pods(&cluster, "app=reader", 1)?;
+    let volume = cluster.kubectl("get pvc data -o jsonpath={.spec.volumeName}")?.ok()?;
+    let directory = cluster.state().join("nodes/1/local-path").join(&volume);
+    fs::write(directory.join("rows"), "42\n")?;
+    let read = || cluster.kubectl("exec reader -- /echo cat /data/rows")?.ok();
+    assert_eq!(read()?, "42\n");
+
+    cluster.kubectl("delete pod reader")?.ok()?;
+    cluster.kubectl("annotate storageclass local-path storageclass.kubernetes.io/is-default-class-")?.ok()?;
+    cluster.stop()?;
+    cluster.start()?;
+    cluster.apply(READER)?;
+    ready_pods(&cluster, "app=reader", 1)?;
+    assert_eq!(read()?, "42\n");
+    let classes = cluster.kubectl("get storageclasses")?.ok()?;
+    assert!(classes.contains("local-path") && !classes.contains("(default)"), "the edit was undone: {classes}");
+
+    cluster.kubectl("delete pod/reader pvc/data")?.ok()?;
+    is_gone(&cluster, &format!("pv/{volume}"))?;
+    assert!(!directory.exists());
+
+    cluster.apply(IMMEDIATE)?;
+    poll::until("the rejection", LONG, || {
+        let events = items(&cluster, "get events --field-selector reason=ProvisioningFailed -o json")?;
+        ensure!(events.iter().any(|event| event["involvedObject"]["name"] == "unsupported"), "{events:?}");
+        Ok(())
+    })
+}
 
 #[test]
 fn claims_stay_while_a_pod_uses_them_and_go_then() -> anyhow::Result<()> {

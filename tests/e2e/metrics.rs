@@ -1,0 +1,94 @@
+//! The built-in metrics server, through `kubectl top` and the aggregated API.
+
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use trireme_testkit::{Cluster, Options, kubectl, poll};
+
+use crate::support::{LONG, WEB, items, ready_pods};
+
+#[test]
+fn usage_is_served_to_authorized_users() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new("--nodes 2 --set metrics-server.metric-resolution=1s"))?;
+    let resources = cluster.kubectl("api-resources --api-group metrics.k8s.io -o name")?;
+    assert_eq!((&*resources.stdout, &*resources.stderr), ("nodes.metrics.k8s.io\npods.metrics.k8s.io\n", ""));
+    cluster.apply(WEB)?;
+    let pods = ready_pods(&cluster, "app=web", 2)?;
+    let name = pods[0]["metadata"]["name"].as_str().context("name")?;
+
+    top(&cluster, "nodes", r"^(node-[12] +\d+m +\d+% +[1-9]\d*Mi +\d+% *\n){2}$")?;
+    top(&cluster, "pods -l app=web", r"^(web-\S+ +\d+m +\d+Mi *\n){2}$")?;
+    top(&cluster, &format!("pod {name} --containers"), &format!(r"^{name} +\w+ +\d+m +\d+Mi *\n$"))?;
+    assert!(items(&cluster, "get pods.v1beta1.metrics.k8s.io -l app=other -o json")?.is_empty());
+    let table = cluster.kubectl("get nodemetrics")?.ok()?;
+    assert_eq!(table.split_whitespace().take(4).collect::<Vec<_>>(), ["NAME", "CPU", "MEMORY", "WINDOW"]);
+
+    let denied = cluster.kubectl("get podmetrics --as alice")?;
+    assert!(denied.stderr.contains("(Forbidden)"), "{denied:?}");
+    cluster.kubectl("create rolebinding alice --clusterrole view --user alice")?.ok()?;
+    top(&cluster, "pods --as alice", r"^(web-.*\n){2}$")?;
+    assert!(cluster.kubectl("get podmetrics --all-namespaces --as alice")?.stderr.contains("(Forbidden)"));
+    only_the_front_proxy_may_connect(&cluster)?;
+
+    cluster.kill("kubelet-2")?;
+    top(&cluster, "nodes", r"^node-1 +\d+m.*\nnode-2 +<unknown>.*\n$")
+}
+
+/// Waits until the rows of `kubectl top` match.
+fn top(cluster: &Cluster, arguments: &str, pattern: &str) -> anyhow::Result<()> {
+    let pattern = regex::Regex::new(pattern)?;
+    poll::until(&format!("kubectl top {arguments}"), LONG, || {
+        let rows = cluster.kubectl(&format!("top {arguments} --no-headers"))?.ok()?;
+        ensure!(pattern.is_match(&rows), "{rows}");
+        Ok(())
+    })
+}
+
+/// A certificate of the cluster's CA, even one of `system:masters`, is not a front proxy's.
+fn only_the_front_proxy_may_connect(cluster: &Cluster) -> anyhow::Result<()> {
+    let slice = cluster.kubectl("get endpointslice trireme-metrics-server -n kube-system -o json")?.json()?;
+    let address = slice["endpoints"][0]["addresses"][0].as_str().context("address")?;
+    let certificate = cluster.state().join("pki/apiserver-kubelet-client");
+    let arguments = [
+        "get",
+        "--raw=/apis/metrics.k8s.io/v1/nodes",
+        &format!("--server=https://{address}:{}", cluster.port("metrics-server")?),
+        "--tls-server-name=trireme-metrics-server.kube-system.svc",
+        &format!("--client-certificate={}.crt", certificate.display()),
+        &format!("--client-key={}.key", certificate.display()),
+    ];
+    let refused = cluster.kubectl_with(&arguments, "")?;
+    assert!(refused.stderr.contains("(Unauthorized)"), "{refused:?}");
+    Ok(())
+}
+
+#[test]
+fn the_server_yields_to_another_and_leaves_no_api_service_when_switched_off() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new("--only store,apiserver,containerd,metrics-server"))?;
+    assert_eq!(backends(&cluster)?, ["trireme-metrics-server"; 2]);
+    cluster.kill("metrics-server")?;
+    let mut up = Command::new(trireme_testkit::program()?);
+    up.args(["up", "--only=store,apiserver", "--no-metrics-server", "--state-dir"]).arg(cluster.state());
+    kubectl::run(up, "")?.ok()?;
+    assert!(backends(&cluster)?.is_empty());
+    assert!(!cluster.processes()?.contains(&"metrics-server".to_owned()));
+
+    cluster.start()?;
+    let take_over = r#"{"spec":{"service":{"name":"metrics-server"}}}"#;
+    cluster.kubectl(&format!("patch apiservice v1beta1.metrics.k8s.io --type merge -p {take_over}"))?.ok()?;
+    poll::until("the built-in server withdraws", LONG, || {
+        let backends = backends(&cluster)?;
+        ensure!(backends == ["metrics-server"], "{backends:?}");
+        Ok(())
+    })?;
+    cluster.stop()?;
+    cluster.start()?;
+    assert_eq!(backends(&cluster)?, ["metrics-server"]);
+    Ok(())
+}
+
+/// The Service of each aggregated API.
+fn backends(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
+    let names = cluster.kubectl("get apiservices -o jsonpath={.items[*].spec.service.name}")?.ok()?;
+    Ok(names.split_whitespace().map(str::to_owned).collect())
+}
