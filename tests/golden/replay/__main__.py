@@ -63,7 +63,9 @@ def run_case(runner: Runner, case: Case) -> Result:
         differences = runner(case.data)
     except Exception as error:  # A malformed response fails its case, not the whole run.
         differences = [Difference("error", None, f"{type(error).__name__}: {error}")]
-    return Result(case, differences, time.monotonic() - started)
+    result = Result(case, differences, time.monotonic() - started)
+    report.print_if_slow(result)
+    return result
 
 
 def run_cases(runner: Runner, selected: list[Case], jobs: int) -> Iterator[Result]:

@@ -9,6 +9,7 @@ from replay.values import Difference
 
 PRINTED_DIFFERENCES = 6
 REPORTED_DIFFERENCES = 40
+SLOW_SECONDS = 30
 
 
 @dataclass(frozen=True)
@@ -16,6 +17,13 @@ class Result:
     case: Case
     differences: list[Difference]
     seconds: float
+
+
+def print_if_slow(result: Result) -> None:
+    """Name a slow case at once, so that a run that is interrupted still shows where its time went."""
+    if result.seconds >= SLOW_SECONDS:
+        outcome = f"failed: {json.dumps(result.differences[0]):.400}" if result.differences else "passed"
+        print(f"  SLOW {result.case.id} took {result.seconds:.0f} s and {outcome}", flush=True)
 
 
 def print_summary(results: list[Result], failures_per_group: int) -> None:

@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http import HTTPStatus
 
@@ -18,6 +19,7 @@ from replay.situations.resources import url
 from replay.values import Object
 
 LEASE_NAMESPACE = "kube-node-lease"
+CONCURRENT_RENEWALS = 16
 TIMESTAMP = re.compile(r'"\d{4}-\d\d-\d\dT[^"]*"')
 
 
@@ -50,6 +52,7 @@ class Kubelets:
         self._simulated: dict[str, SimulatedPod] = {}
         self._outcomes: dict[str, str] = {}
         self._queue = DelayQueue()
+        self._renewals = ThreadPoolExecutor(CONCURRENT_RENEWALS)
         for task in (self._watch_pods, self._sync_next_pod, self._renew_leases):
             threading.Thread(target=_repeat, args=[task], daemon=True).start()
 
@@ -93,8 +96,8 @@ class Kubelets:
         self._client.patch(url("Lease", LEASE_NAMESPACE, name), patch)
 
     def _renew_leases(self) -> None:
-        for name in set(self._addresses) - self._stopped:
-            self._renew_lease(name)
+        # Concurrently, or a slow API server would make the last nodes miss the 6 s grace period.
+        list(self._renewals.map(self._renew_lease, set(self._addresses) - self._stopped))
         time.sleep(1)
 
     def _watch_pods(self) -> None:
