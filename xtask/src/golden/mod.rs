@@ -33,9 +33,12 @@ pub(crate) struct Options {
     /// Replay only the cases whose name matches this regular expression.
     #[arg(long, value_name = "REGEX", requires = "only")]
     filter: Option<String>,
-    /// Number of situations to run concurrently [default: 4].
+    /// Number of situations to run concurrently [default: 8].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     jobs: Option<u8>,
+    /// Number of controller workers to run the situations against [default: 4].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    workers: Option<u8>,
     /// Print the differences of the first N failing cases in each group.
     #[arg(long, value_name = "N", default_value_t = 0)]
     fail: usize,
@@ -63,7 +66,9 @@ const RECORDED: [Kind; 2] = [Kind::Exchanges, Kind::Store];
 
 impl Options {
     fn validate(&self) -> anyhow::Result<()> {
-        ensure!(self.jobs.is_none() || self.only == Some(Kind::Situations), "--jobs requires --only situations");
+        let is_situations = self.only == Some(Kind::Situations);
+        ensure!(self.jobs.is_none() || is_situations, "--jobs requires --only situations");
+        ensure!(self.workers.is_none() || is_situations, "--workers requires --only situations");
         ensure!(self.filter.is_none() || self.only != Some(Kind::Protobuf), "--filter does not apply to protobuf");
         Ok(())
     }
@@ -100,9 +105,9 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
     setup::python()
 }
 
-/// Replays the exchanges and the store cases.
+/// Replays the exchanges, the store cases and the situations.
 pub(crate) fn replay_recorded() -> anyhow::Result<()> {
-    replay_all(&RECORDED, &Options { fail: 3, ..Options::default() })
+    replay_all(&[&RECORDED[..], &[Kind::Situations]].concat(), &Options { fail: 3, ..Options::default() })
 }
 
 /// Compares Trireme with upstream's protobuf fixtures and API documents.

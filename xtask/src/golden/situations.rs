@@ -3,7 +3,8 @@
 use super::{Options, replay};
 use crate::cluster::Cluster;
 
-const DEFAULT_JOBS: u8 = 4;
+const DEFAULT_JOBS: u8 = 8;
+const DEFAULT_WORKERS: u8 = 4;
 
 /// The flags of the recording (see `tests/golden/README.md`) that Trireme's controllers implement.
 const CONTROLLER_FLAGS: [&str; 9] = [
@@ -18,11 +19,16 @@ const CONTROLLER_FLAGS: [&str; 9] = [
     "namespace-sync-period=5s",
 ];
 
+/// No situation tests a failover, and a busy machine must not cause one.
+const LEASES: [&str; 2] = ["--set=controllers.claim-duration=30s", "--set=scheduler.claim-duration=30s"];
+
 pub(super) fn replay(options: &Options) -> anyhow::Result<()> {
     let mut command = replay::of_groups("situations", options)?;
-    let parts = ["--only=store,apiserver,controllers,scheduler", "--nodes=0"].map(str::to_owned);
+    let parts = ["--only=store,apiserver,controllers,scheduler", "--nodes=0"].into_iter().chain(LEASES);
+    let parts: Vec<_> = parts.map(str::to_owned).collect();
     let flags = CONTROLLER_FLAGS.map(|flag| format!("--set=controllers.{flag}"));
-    let cluster = Cluster::up(parts.iter().chain(&flags))?;
+    let workers = format!("--controllers={}", options.workers.unwrap_or(DEFAULT_WORKERS));
+    let cluster = Cluster::up(parts.iter().chain(&flags).chain([&workers]))?;
     command.arg("--kubeconfig").arg(cluster.kubeconfig());
     command.arg(format!("--jobs={}", options.jobs.unwrap_or(DEFAULT_JOBS)));
     options.check("situations", &replay::results(&mut command)?)
