@@ -1,4 +1,4 @@
-//! Jobs, StatefulSets and disruption budgets.
+//! Jobs, StatefulSets, disruption budgets and volume binding.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -121,7 +121,7 @@ impl SimulatedNode {
 #[test]
 fn killed_workers_count_each_completion_once_and_never_double_an_ordinal() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(
-        "--only store,apiserver,controllers --nodes 0 --controllers 2 \
+        "--only store,apiserver,controllers --nodes 0 --controllers 2 --set controllers.shards=4 \
          --set controllers.claim-duration=3s --set controllers.controllers=job,statefulset,serviceaccount",
     ))?;
     let runtime = tokio::runtime::Runtime::new()?;
@@ -151,5 +151,77 @@ fn killed_workers_count_each_completion_once_and_never_double_an_ordinal() -> an
         json!([node.completed.len(), job["status"]["succeeded"], job["status"]["failed"]]),
         json!([200, 200, null])
     );
+    Ok(())
+}
+
+/// More Pods than the scheduler has bind slots, each with a volume that must be provisioned.
+const UNPROVISIONED: &str = "
+apiVersion: v1
+kind: Node
+metadata: {name: simulated, labels: {kubernetes.io/hostname: simulated}}
+status: {allocatable: {pods: '200'}}
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: slow}
+provisioner: example.com/slow
+volumeBindingMode: WaitForFirstConsumer
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: set}
+spec:
+  replicas: 105
+  podManagementPolicy: Parallel
+  selector: {matchLabels: {app: set}}
+  template:
+    metadata: {labels: {app: set}}
+    spec:
+      tolerations: [{operator: Exists}]
+      containers: [{name: c, image: c}]
+      volumes:
+      - name: data
+        ephemeral:
+          volumeClaimTemplate:
+            spec: {storageClassName: slow, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+";
+
+const PROVISIONED: &str = "
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: disk}
+spec:
+  storageClassName: slow
+  accessModes: [ReadWriteOnce]
+  capacity: {storage: 1Gi}
+  persistentVolumeReclaimPolicy: Delete
+  csi: {driver: slow.example.com, volumeHandle: disk}
+  claimRef: {namespace: default, name: set-7-data}
+";
+
+#[test]
+fn pods_wait_for_their_provisioner_without_blocking_the_scheduler() -> anyhow::Result<()> {
+    let cluster =
+        Cluster::up(Options::new("--only store,apiserver,controllers,scheduler --nodes 0 --set controllers.shards=4"))?;
+    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    cluster.apply(UNPROVISIONED)?;
+    poll::until("every claim to be handed to the provisioner", Duration::from_secs(180), || {
+        let claims = cluster.kubectl("get pvc -o json")?.json()?;
+        let handed_over = claims["items"].as_array().into_iter().flatten().filter(|claim| {
+            let annotations = &claim["metadata"]["annotations"];
+            annotations["volume.kubernetes.io/selected-node"] == "simulated"
+                && annotations["volume.kubernetes.io/storage-provisioner"] == "example.com/slow"
+        });
+        let count = handed_over.count();
+        ensure!(count == 105, "{count} of 105");
+        Ok(())
+    })?;
+
+    cluster.apply(PROVISIONED)?;
+    kubectl("wait pod/set-7 --for=condition=PodScheduled --timeout=60s")?;
+    assert_eq!(kubectl("get pods --field-selector=spec.nodeName=simulated -o name")?.trim(), "pod/set-7");
+
+    kubectl("delete pod/set-7 --force")?;
+    kubectl("wait pv/disk --for=jsonpath={.status.phase}=Released --timeout=60s")?;
     Ok(())
 }
