@@ -3,8 +3,23 @@
 use serde_json::Value;
 use trireme_client::{ApiResource, Client, ReconcileError};
 
-/// Looks a kind up in its API group's discovery document.
+/// The resource of a kind, which must have a `scale` subresource.
 pub(crate) async fn resource(client: &Client, api_version: &str, kind: &str) -> Result<ApiResource, ReconcileError> {
+    match discover(client, api_version, kind).await? {
+        (resource, true) => Ok(resource),
+        (resource, false) => Err(ReconcileError::other(format!(
+            "{} does not implement the scale subresource",
+            resource.group_resource()
+        ))),
+    }
+}
+
+/// Looks a kind up in its API group's discovery document. Returns its resource and whether that has a `scale` subresource.
+pub(crate) async fn discover(
+    client: &Client,
+    api_version: &str,
+    kind: &str,
+) -> Result<(ApiResource, bool), ReconcileError> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let unknown = || ReconcileError::other(format!("no matches for kind {kind:?} in version {api_version:?}"));
     // Both come from a user's object and become part of a path.
@@ -32,11 +47,5 @@ pub(crate) async fn resource(client: &Client, api_version: &str, kind: &str) -> 
         plural: plural.to_owned(),
         namespaced: entry["namespaced"] == true,
     };
-    match served().any(|(name, _)| name.strip_suffix("/scale") == Some(plural)) {
-        true => Ok(resource),
-        false => Err(ReconcileError::other(format!(
-            "{} does not implement the scale subresource",
-            resource.group_resource()
-        ))),
-    }
+    Ok((resource, served().any(|(name, _)| name.strip_suffix("/scale") == Some(plural))))
 }

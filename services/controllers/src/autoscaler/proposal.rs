@@ -1,0 +1,175 @@
+//! Evaluates one entry of `spec.metrics`.
+
+use k8s_openapi::api::autoscaling::v2::{
+    ContainerResourceMetricStatus, ExternalMetricSource, ExternalMetricStatus, MetricSpec, MetricStatus, MetricTarget,
+    MetricValueStatus, ObjectMetricSource, ObjectMetricStatus, PodsMetricSource, PodsMetricStatus,
+    ResourceMetricStatus,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use trireme_machinery::quantity::{self, Format};
+
+use super::metrics_api::MetricsApi;
+use super::replicas::{Goal, Workload, milli};
+
+/// The replica count that a metric asks for.
+pub(super) struct Proposal {
+    pub(super) replicas: i32,
+    /// The metric, as events and conditions name it.
+    pub(super) name: String,
+    pub(super) status: MetricStatus,
+}
+
+/// A metric that could not be evaluated.
+pub(super) struct Failure {
+    pub(super) reason: &'static str,
+    /// The kind of metric, as in "failed to get cpu resource metric value".
+    pub(super) subject: String,
+    pub(super) message: String,
+}
+
+pub(super) async fn propose(spec: &MetricSpec, api: &MetricsApi<'_>, workload: &Workload) -> Result<Proposal, Failure> {
+    let mut status = MetricStatus { type_: spec.type_.clone(), ..MetricStatus::default() };
+    let failed = |reason, subject: String| move |message| Failure { reason, subject, message };
+    let (replicas, name) = if let Some(source) = &spec.resource {
+        let measured = resource(&source.name, None, &source.target, api, workload).await;
+        let Measured { replicas, name, current } =
+            measured.map_err(failed("FailedGetResourceMetric", format!("{} resource", source.name)))?;
+        status.resource = Some(ResourceMetricStatus { name: source.name.clone(), current });
+        (replicas, name)
+    } else if let Some(source) = &spec.container_resource {
+        let measured = resource(&source.name, Some(&source.container), &source.target, api, workload).await;
+        let Measured { replicas, name, current } =
+            measured.map_err(failed("FailedGetContainerResourceMetric", format!("{} container", source.container)))?;
+        status.container_resource = Some(ContainerResourceMetricStatus {
+            name: source.name.clone(),
+            container: source.container.clone(),
+            current,
+        });
+        (replicas, name)
+    } else if let Some(source) = &spec.pods {
+        let Measured { replicas, name, current } =
+            pods(source, api, workload).await.map_err(failed("FailedGetPodsMetric", "pods".to_owned()))?;
+        status.pods = Some(PodsMetricStatus { metric: source.metric.clone(), current });
+        (replicas, name)
+    } else if let Some(source) = &spec.object {
+        let Measured { replicas, name, current } =
+            object(source, api, workload).await.map_err(failed("FailedGetObjectMetric", "object".to_owned()))?;
+        status.object = Some(ObjectMetricStatus {
+            described_object: source.described_object.clone(),
+            metric: source.metric.clone(),
+            current,
+        });
+        (replicas, name)
+    } else if let Some(source) = &spec.external {
+        let Measured { replicas, name, current } = external(source, api, workload)
+            .await
+            .map_err(failed("FailedGetExternalMetric", format!("{} external", source.metric.name)))?;
+        status.external = Some(ExternalMetricStatus { metric: source.metric.clone(), current });
+        (replicas, name)
+    } else {
+        return Err(failed("InvalidMetricSourceType", spec.type_.clone())(format!(
+            "unknown metric source type {:?}",
+            spec.type_
+        )));
+    };
+    Ok(Proposal { replicas, name, status })
+}
+
+struct Measured {
+    replicas: i32,
+    name: String,
+    current: MetricValueStatus,
+}
+
+async fn resource(
+    resource: &str,
+    container: Option<&str>,
+    target: &MetricTarget,
+    api: &MetricsApi<'_>,
+    workload: &Workload,
+) -> Result<Measured, String> {
+    let (goal, measure, name) = match (&target.average_value, target.average_utilization) {
+        (Some(value), _) => (Goal::AverageValue(milli(value)), "usage", format!("{resource} resource")),
+        (None, Some(percent)) => {
+            let scope = if container.is_some() { "container resource" } else { "resource" };
+            let name = format!("{resource} {scope} utilization (percentage of request)");
+            (Goal::Utilization { percent, resource, container }, "utilization", name)
+        }
+        (None, None) => {
+            let message = "invalid resource metric source: neither an average utilization target nor an average value (usage) target was set";
+            return Err(message.to_owned());
+        }
+    };
+    let samples = api.resource(resource, container).await;
+    let estimate = samples
+        .map_err(|error| format!("unable to get metrics for resource {resource}: {error}"))
+        .and_then(|samples| workload.per_pod(&samples, goal, resource == "cpu"))
+        .map_err(|error| format!("failed to get {resource} {measure}: {error}"))?;
+    let format = if resource == "memory" { Format::BinarySi } else { Format::DecimalSi };
+    let current = MetricValueStatus { average_utilization: estimate.utilization, ..average(estimate.average, format) };
+    Ok(Measured { replicas: estimate.replicas, name, current })
+}
+
+async fn pods(source: &PodsMetricSource, api: &MetricsApi<'_>, workload: &Workload) -> Result<Measured, String> {
+    let metric = &source.metric.name;
+    let target =
+        source.target.average_value.as_ref().ok_or("invalid pods metric source: no average value target was set")?;
+    let samples =
+        api.of_pods(&source.metric).await.map_err(|error| format!("unable to get metric {metric}: {error}"))?;
+    let estimate = workload.per_pod(&samples, Goal::AverageValue(milli(target)), false)?;
+    let current = average(estimate.average, Format::DecimalSi);
+    Ok(Measured { replicas: estimate.replicas, name: format!("pods metric {metric}"), current })
+}
+
+async fn object(source: &ObjectMetricSource, api: &MetricsApi<'_>, workload: &Workload) -> Result<Measured, String> {
+    let (metric, object) = (&source.metric.name, &source.described_object);
+    let value = api.of_object(object, &source.metric).await.map_err(|error| {
+        format!("unable to get metric {metric} on {} {}/{}: {error}", object.kind, api.namespace, object.name)
+    })?;
+    let is_average = source.target.type_ == "AverageValue";
+    whole(value, &source.target, is_average, format!("{} metric {metric}", object.kind), workload)
+}
+
+async fn external(
+    source: &ExternalMetricSource,
+    api: &MetricsApi<'_>,
+    workload: &Workload,
+) -> Result<Measured, String> {
+    let metric = &source.metric.name;
+    let value = api.external(&source.metric).await;
+    let value = value.map_err(|error| format!("unable to get external metric {}/{metric}: {error}", api.namespace))?;
+    whole(value, &source.target, source.target.average_value.is_some(), format!("external metric {metric}"), workload)
+}
+
+/// For a metric that has one value for the whole workload.
+fn whole(
+    value: i64,
+    target: &MetricTarget,
+    is_average: bool,
+    name: String,
+    workload: &Workload,
+) -> Result<Measured, String> {
+    let goal = if is_average { &target.average_value } else { &target.value };
+    let goal = goal
+        .as_ref()
+        .map(milli)
+        .ok_or("invalid metric source: neither a value target nor an average value target was set")?;
+    if is_average {
+        let estimate = workload.for_share(value, goal);
+        return Ok(Measured {
+            replicas: estimate.replicas,
+            name,
+            current: average(estimate.average, Format::DecimalSi),
+        });
+    }
+    let current = MetricValueStatus { value: Some(amount(value, Format::DecimalSi)), ..MetricValueStatus::default() };
+    Ok(Measured { replicas: workload.for_value(value, goal)?, name, current })
+}
+
+fn average(milli: i64, format: Format) -> MetricValueStatus {
+    MetricValueStatus { average_value: Some(amount(milli, format)), ..MetricValueStatus::default() }
+}
+
+fn amount(milli: i64, format: Format) -> Quantity {
+    Quantity(quantity::Quantity::from_milli(milli, format).to_string())
+}
