@@ -7,11 +7,11 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use trireme_machinery::codec::deep;
 
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::context::{self, Effect, Write};
+use crate::decode::decode;
 use crate::error::Error;
 use crate::key::ObjectKey;
 use crate::object::{ApiResource, DynObject, Object};
@@ -300,8 +300,4 @@ fn options(params: &impl Serialize) -> Result<Value, Error> {
 
 fn to_bytes(value: &impl Serialize) -> Result<Bytes, Error> {
     trireme_codecs::encode(value).map(Bytes::from).map_err(|e| Error::encode("body", e))
-}
-
-pub(crate) fn decode<T: DeserializeOwned>(what: &str, body: &[u8]) -> Result<T, Error> {
-    trireme_codecs::decode(deep::deserializer(body)).map_err(|e| Error::decode(what, e))
 }

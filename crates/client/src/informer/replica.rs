@@ -12,8 +12,8 @@ use super::cover::{Cover, Since};
 use super::snapshot::{Entry, Snapshot};
 use super::subscription::Feed;
 use super::{Change, Event, Newcomers, Store, Transform};
-use crate::api::decode;
 use crate::claims::Holdings;
+use crate::decode::decode;
 use crate::error::Error;
 use crate::key::ObjectKey;
 use crate::object::{ApiResource, Kept, MetaObject};
@@ -199,7 +199,7 @@ impl<K: Kept> Replica<K> {
         };
         let (key, cause, revision) = (entry.object.key(), entry.cause, entry.revision);
         if !self.cover.is_new(self.shard_of(&*entry.object), revision) {
-            tracing::debug!(%key, revision, "an event came twice, or is of no shard that is followed");
+            tracing::debug!(%key, revision, "ignoring a duplicate event or one of an unwatched shard");
             return self.pass(revision);
         }
         let object = entry.object.clone();
@@ -250,7 +250,7 @@ impl<K: Kept> Replica<K> {
         let meta: Option<MetaObject> = decode(&self.resource.kind, &raw.object).ok();
         let key = meta.as_ref().map(|meta| meta.key().to_string()).unwrap_or_default();
         metrics::counter!("trireme_informer_unreadable_total", "resource" => resource.clone()).increment(1);
-        tracing::error!(%resource, key, %error, "an object cannot be read and is passed over");
+        tracing::error!(%resource, key, %error, "skipping an object that cannot be decoded");
         meta
     }
 
