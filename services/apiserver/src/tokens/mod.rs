@@ -19,6 +19,7 @@ pub(crate) mod flags;
 pub(crate) mod issue;
 pub(crate) mod jwt;
 pub(crate) mod keys;
+mod legacy;
 pub(crate) mod publish;
 pub(crate) mod verify;
 

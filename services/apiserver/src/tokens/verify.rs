@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha256};
 use trireme_kinds::{Kind, Registry};
 
 use super::claims::{Claims, Reference};
 use super::jwt;
 use super::keys::VerifyingKey;
+use super::legacy::{self, LegacyClaims};
 use crate::contract::credentials::INVALID;
 use crate::contract::user::{extra, quoted_list, service_account_groups, service_account_name};
 use crate::contract::{Authenticated, Reader, UserInfo};
@@ -63,7 +66,10 @@ impl ServiceAccountTokens {
     }
 
     fn authenticate_at(&self, token: &str, wanted: &[String], now: i64) -> Result<Authenticated, String> {
-        let claims = self.signed(token)?;
+        let claims = match self.signed(token) {
+            Err(_) if legacy::is_legacy(token) => return self.authenticate_legacy(token, wanted, now),
+            other => other?,
+        };
         let wanted = if wanted.is_empty() { &self.audiences } else { wanted };
         let audiences: Vec<String> = wanted.iter().filter(|audience| claims.aud.contains(audience)).cloned().collect();
         if audiences.is_empty() {
@@ -76,6 +82,28 @@ impl ServiceAccountTokens {
         if claims.nbf - LEEWAY > now {
             return Err("service account token is not valid yet".into());
         }
+        self.check_bound(&claims, now)?;
+        Ok(Authenticated { user: user(&claims)?, audiences })
+    }
+
+    /// A legacy token is valid for the API server's own audiences, for as long as its Secret holds it.
+    fn authenticate_legacy(&self, token: &str, wanted: &[String], now: i64) -> Result<Authenticated, String> {
+        let legacy = jwt::decode::<LegacyClaims>(token, &self.keys)?;
+        let wanted = if wanted.is_empty() { &self.audiences } else { wanted };
+        let audiences: Vec<String> = wanted.iter().filter(|name| self.audiences.contains(name)).cloned().collect();
+        if audiences.is_empty() {
+            let (have, want) = (quoted_list(&self.audiences), quoted_list(wanted));
+            return Err(format!("token audiences {have} is invalid for the target audiences {want}"));
+        }
+        let secret = self.reader.get(&self.secrets, &legacy.namespace, &legacy.secret);
+        let secret = secret.filter(|secret| secret.glance().deletion_timestamp.is_none());
+        let secret = secret.ok_or("Token has been invalidated")?.value();
+        let stored = secret["data"]["token"].as_str().unwrap_or_default();
+        // Comparing digests keeps the time taken from revealing the stored token.
+        if Sha256::digest(stored) != Sha256::digest(STANDARD.encode(token)) {
+            return Err("Token does not match server's copy".into());
+        }
+        let claims = Claims::from(legacy);
         self.check_bound(&claims, now)?;
         Ok(Authenticated { user: user(&claims)?, audiences })
     }
@@ -200,5 +228,40 @@ mod tests {
         assert!(verifier.authenticate_at(&forged, &[], 1500).is_err());
         objects.put(account("u2"));
         assert!(verifier.authenticate_at(&token, &[], 1500).unwrap_err().contains("does not match claim"));
+    }
+
+    #[test]
+    fn a_legacy_token_is_valid_only_while_its_secret_holds_it() {
+        let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
+        let objects = Objects::of([account("u1")]);
+        let (keys, ours) = (vec![key.verifying().clone()], vec!["us".to_owned()]);
+        let verifier =
+            ServiceAccountTokens::new(objects.clone(), Registry::builtin(), keys, ours.clone(), ours).unwrap();
+        let claims = json!({
+            "iss": "kubernetes/serviceaccount", "sub": "system:serviceaccount:ns:sa",
+            "kubernetes.io/serviceaccount/namespace": "ns", "kubernetes.io/serviceaccount/secret.name": "s",
+            "kubernetes.io/serviceaccount/service-account.name": "sa",
+            "kubernetes.io/serviceaccount/service-account.uid": "u1",
+        });
+        let token = jwt::encode(&claims, &key).unwrap();
+        let secret = |token: &str| {
+            let metadata = json!({"name": "s", "namespace": "ns"});
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"token": STANDARD.encode(token)}})
+        };
+        let authenticate = |token: &str| verifier.authenticate_at(token, &[], 1500);
+
+        assert_eq!(authenticate(&token).unwrap_err(), "Token has been invalidated");
+        objects.put(secret("another"));
+        assert_eq!(authenticate(&token).unwrap_err(), "Token does not match server's copy");
+        objects.put(secret(&token));
+        assert_eq!(authenticate(&token).unwrap().user.name, "system:serviceaccount:ns:sa");
+        assert!(verifier.authenticate_at(&token, &["others".to_owned()], 1500).unwrap_err().contains("audiences"));
+        objects.put(account("u2"));
+        assert!(authenticate(&token).unwrap_err().contains("does not match claim"));
+
+        let unsigned = format!("{}.", token.rsplit_once('.').unwrap().0);
+        objects.put(account("u1"));
+        objects.put(secret(&unsigned));
+        assert!(authenticate(&unsigned).is_err());
     }
 }
