@@ -143,6 +143,9 @@ impl Kind {
         if self.custom.as_ref().is_none_or(|custom| custom.may_default(obj)) {
             default::apply(&self.schema, self.ty, obj);
         }
+        if self.custom.is_some() {
+            crate::custom::numbers::canonicalize(obj);
+        }
         self.hooks.default(obj);
         zero::settle_all(&self.schema, self.ty, obj);
     }

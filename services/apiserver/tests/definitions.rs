@@ -325,3 +325,25 @@ async fn a_status_that_is_dropped_keeps_no_defaults_from_the_rest() {
     let padded = json!({"metadata": {"name": "x"}, "spec": {}, "status": {"a": vec![Value::Null; 1000]}});
     assert_eq!(cluster.post(CRONTABS, &padded).await.status, 422);
 }
+
+#[tokio::test]
+async fn a_dry_run_responds_as_the_write_would() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let mut definition = definition(&json!({"type": "integer"}));
+    let version = &mut definition["spec"]["versions"][0];
+    version["subresources"] = json!({"status": {}});
+    version["schema"]["openAPIV3Schema"]["properties"]["status"] =
+        json!({"type": "object", "default": {"phase": "Waiting"}, "properties": {"phase": {"type": "string"}}});
+    cluster.post(DEFINITIONS, &definition).await;
+    served(&cluster).await;
+
+    let spec = json!({"replicas": 10.0});
+    let tab =
+        json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "t"}, "spec": spec});
+    for path in [format!("{CRONTABS}?dryRun=All"), CRONTABS.to_owned()] {
+        let created = cluster.post(&path, &tab).await;
+        assert_eq!(created.json()["status"], json!({"phase": "Waiting"}), "{}", created.text);
+        assert!(created.text.contains(r#""spec":{"replicas":10}"#), "{}", created.text);
+    }
+}

@@ -59,3 +59,28 @@ async fn a_body_is_checked_and_judged_as_webhooks_left_it() {
     assert_eq!(token["metadata"]["uid"], account.json()["metadata"]["uid"]);
     assert_eq!(eviction["metadata"]["name"], "p");
 }
+
+#[tokio::test]
+async fn component_statuses_follow_the_store_and_the_leases() {
+    let cluster = Cluster::start().await;
+    let health = |status: &Value| status["conditions"][0]["status"].as_str().unwrap().to_owned();
+    let all = cluster.get("/api/v1/componentstatuses").await.json();
+    let all: Vec<_> =
+        all["items"].as_array().unwrap().iter().map(|s| format!("{} {}", s["metadata"]["name"], health(s))).collect();
+    assert_eq!(all, [r#""controller-manager" False"#, r#""scheduler" False"#, r#""etcd-0" True"#]);
+
+    let renewed = trireme_machinery::time::format_micro(jiff::Timestamp::now());
+    let spec = json!({"holderIdentity": "a", "leaseDurationSeconds": 600, "renewTime": renewed});
+    let labels = json!({"trireme.dev/claims": "trireme-scheduler-0"});
+    let lease = json!({"metadata": {"name": "trireme-worker-a", "labels": labels}, "spec": spec});
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+    cluster
+        .found("the Lease is created", async || (cluster.post(leases, &lease).await.status == 201).then_some(()))
+        .await;
+    let scheduler = async || health(&cluster.get("/api/v1/componentstatuses/scheduler").await.json());
+    cluster.found("the scheduler is healthy", async || (scheduler().await == "True").then_some(())).await;
+
+    let selected = cluster.get("/api/v1/componentstatuses?fieldSelector=metadata.name%3Detcd-0").await.json();
+    assert_eq!(selected["items"].as_array().unwrap().len(), 1);
+    assert_eq!(cluster.get("/api/v1/componentstatuses/none").await.status, 404);
+}

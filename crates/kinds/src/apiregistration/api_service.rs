@@ -7,6 +7,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::strategy::Strategy;
+use crate::table::{AGE, NAME, TableColumn, column, words};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -26,10 +27,38 @@ pub(crate) fn definition() -> Definition {
         .hooks(ApiService)
 }
 
+/// The columns of `kubectl get`.
+static TABLE: &[TableColumn] = &[
+    NAME,
+    column("Service", "string", words("The reference to the service that hosts this API endpoint."), |o, _| service(o)),
+    column("Available", "string", words("Whether this service is available."), |o, _| availability(o)),
+    AGE,
+];
+
+fn service(api_service: &Value) -> Value {
+    match cells::at(api_service, "spec.service") {
+        Value::Null => "Local".into(),
+        service => format!("{}/{}", cells::str(service, "namespace"), cells::str(service, "name")).into(),
+    }
+}
+
+fn availability(api_service: &Value) -> Value {
+    let conditions = cells::list(api_service, "status.conditions");
+    let Some(condition) = conditions.iter().find(|c| c["type"] == "Available") else { return "Unknown".into() };
+    match (cells::str(condition, "status"), cells::str(condition, "reason")) {
+        (status @ "True", _) | (status, "") => status.into(),
+        (status, reason) => format!("{status} ({reason})").into(),
+    }
+}
+
 #[derive(Debug)]
 struct ApiService;
 
 impl Hooks for ApiService {
+    fn table(&self) -> &'static [TableColumn] {
+        TABLE
+    }
+
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
@@ -101,5 +130,22 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
     for condition in Node::of(new, "status").list("conditions") {
         condition.always_one_of("status", &["True", "False", "Unknown"], errors);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_shows_the_service_and_its_availability() {
+        let names: Vec<_> = ApiService.columns().into_iter().map(|column| column.name).collect();
+        assert_eq!(names, ["Name", "Service", "Available", "Age"]);
+        let remote = json!({
+            "spec": {"service": {"namespace": "kube-system", "name": "metrics"}},
+            "status": {"conditions": [{"type": "Available", "status": "False", "reason": "MissingEndpoints"}]},
+        });
+        assert_eq!([service(&remote), availability(&remote)], ["kube-system/metrics", "False (MissingEndpoints)"]);
+        assert_eq!([service(&json!({})), availability(&json!({}))], ["Local", "Unknown"]);
     }
 }

@@ -19,6 +19,9 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("core.v1.Volume", volume),
     ("core.v1.Probe", probe),
     ("core.v1.HTTPGetAction", http_get),
+    ("core.v1.GRPCAction", |o| absent(o, "service", "")),
+    ("core.v1.AzureDiskVolumeSource", |o| absent(o, "readOnly", false)),
+    ("core.v1.FileKeySelector", |o| absent(o, "optional", false)),
     ("core.v1.SecretVolumeSource", file_mode),
     ("core.v1.ConfigMapVolumeSource", file_mode),
     ("core.v1.DownwardAPIVolumeSource", file_mode),
@@ -61,11 +64,6 @@ fn pod(pod: &mut Object) {
             }
         }
     }
-    for list in ["containers", "initContainers", "ephemeralContainers"] {
-        for container in items(spec, list) {
-            http_protocols(container);
-        }
-    }
 }
 
 fn requests_from_limits(container: &mut Object) {
@@ -73,21 +71,6 @@ fn requests_from_limits(container: &mut Object) {
     let Some(limits) = resources.get("limits").and_then(Value::as_object).cloned() else { return };
     if let Some(requests) = ensure(resources, "requests") {
         fill_from(requests, &limits);
-    }
-}
-
-fn http_protocols(container: &mut Object) {
-    let set = |handler: Option<&mut Object>| {
-        if let Some(get) = handler.and_then(|h| object(h, "httpGet")) {
-            absent(get, "protocol", "HTTP1");
-        }
-    };
-    for probe in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        set(object(container, probe));
-    }
-    if let Some(lifecycle) = object(container, "lifecycle") {
-        set(object(lifecycle, "postStart"));
-        set(object(lifecycle, "preStop"));
     }
 }
 

@@ -12,6 +12,7 @@ mod finalizers;
 mod hooks;
 mod jsonpath;
 mod lists;
+pub(crate) mod numbers;
 mod scale;
 mod schema;
 
@@ -220,6 +221,21 @@ mod tests {
         assert_eq!(dropped, ["unknown field \"spec.someRandomField\""]);
         let spec = json!({"cronSpec": "5 0 * * *", "foo": "default", "bar": null, "free": {"a": [{"b": 1}]}});
         assert_eq!(object["spec"], spec);
+    }
+
+    /// The expected text is what Go's `encoding/json` writes for these numbers.
+    #[test]
+    fn whole_floats_become_integers_wherever_they_are() {
+        let kind = widget(json!({"type": "object", "properties": {
+            "defaulted": {"type": "number", "default": 3.0},
+            "free": {"x-kubernetes-preserve-unknown-fields": true},
+            "replicas": {"type": "integer"},
+        }}));
+        let spec = json!({"replicas": 10.0, "free": [{"a": -2.0}, 1e18, 2.5]});
+        let (mut object, _) = kind.decode(json!({"metadata": {}, "spec": spec}), Strictness::Report).unwrap();
+        kind.default(&mut object);
+        let expected = r#"{"defaulted":3,"free":[{"a":-2},1000000000000000000,2.5],"replicas":10}"#;
+        assert_eq!(object["spec"], serde_json::from_str::<Value>(expected).unwrap());
     }
 
     /// What is wrong with a `spec` of this schema.

@@ -34,7 +34,7 @@ const BODIES: [(&str, &str, &str); 3] = [
     ("io.k8s.api.autoscaling.v1.Scale", "autoscaling", "Scale"),
     ("io.k8s.api.policy.v1.Eviction", "policy", "Eviction"),
 ];
-/// Fields whose published default is their zero value, though answers leave it out.
+/// Fields whose published default is their zero value, which the table of facts does not record.
 const ZERO_DEFAULTS: [(&str, &str); 5] = [
     ("io.k8s.api.autoscaling.v1.ScaleSpec", "replicas"),
     ("io.k8s.api.core.v1.AzureDiskVolumeSource", "readOnly"),

@@ -10,6 +10,7 @@ use super::ObjectBody;
 use super::engine::{Engine, Target};
 use super::mutation::{self, Admit};
 use super::persist::{Committed, fill_system_fields};
+use super::versions::dry_run_result;
 use super::writing::Writing;
 use crate::admission::Operation;
 use crate::auth::Attributes;
@@ -80,7 +81,10 @@ impl Engine {
         let key = self.key(&target.kind, &target.namespace, &name);
         if options.dry_run {
             let taken = write.newest(&key).await?.stored.is_some();
-            return if taken { Err(exists(target, &name, generated)) } else { Ok(Ok(ObjectBody::Value(object))) };
+            if taken {
+                return Err(exists(target, &name, generated));
+            }
+            return Ok(Ok(dry_run_result(&target.kind, object)));
         }
         // Only what is written must not have one, and what is no number counts as none.
         if meta::revision(&object) != 0 {

@@ -11,6 +11,7 @@ use trireme_machinery::{go, names};
 use trireme_service::pages;
 
 use super::apply::{self, Configuration};
+use super::component_status;
 use super::delete::{self, Deleted};
 use super::engine::{Engine, Target, method_not_allowed};
 use super::grace;
@@ -48,6 +49,9 @@ impl Engine {
         }
         check_verb(&target.kind, request)?;
         check_name(request)?;
+        if component_status::is_kind(&target.kind) {
+            return self.component_statuses(context, &target, request).await;
+        }
         let beside = !info.subresource.is_empty() && info.subresource != "status";
         if (beside || target.kind.storage.is_empty())
             && let Some(outcome) = parts.handler.handle(context, request).await

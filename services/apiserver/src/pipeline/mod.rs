@@ -7,6 +7,7 @@
 mod apply;
 pub(crate) mod audit;
 mod causes;
+mod component_status;
 mod corrupt;
 mod create;
 mod delete;

@@ -177,7 +177,7 @@ impl Engine {
             new.clone_from(&old);
         }
         if options.dry_run {
-            return Ok(Ok(Updated { object: ObjectBody::Value(new), created: false }));
+            return Ok(Ok(Updated { object: super::versions::dry_run_result(&target.kind, new), created: false }));
         }
         self.write_update(write, key, (stored, &old), new, companions).await
     }

@@ -84,6 +84,15 @@ impl Engine {
     }
 }
 
+/// An object that was not stored, as a read would return it: custom resources get their defaults on every read, such as that of a
+/// status which the write dropped.
+pub(super) fn dry_run_result(kind: &Kind, mut object: Value) -> ObjectBody {
+    if kind.custom.is_some() {
+        kind.default(&mut object);
+    }
+    ObjectBody::Value(object)
+}
+
 /// Custom resources that a webhook converts, in the version that is asked for.
 pub(super) async fn in_version(
     converter: &Converter,

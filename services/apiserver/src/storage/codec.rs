@@ -66,8 +66,8 @@ impl Codec {
             self.read_protobuf(value).map(|object| self.make(key, &object, revision, cause))
         } else if !deep::can_be_kept(value) {
             Err(ValueError::TooDeep)
-        } else if self.kind.custom.is_some() {
-            // Its definition may have changed since.
+        } else if self.kind.custom.is_some() || may_lack_defaults(value) {
+            // Its definition, or the defaults of its kind, may have changed since.
             deep::from_slice(value).map_err(ValueError::from).and_then(|object| {
                 let codec = self.version_of(&object);
                 let object = codec.complete(object)?;
@@ -180,6 +180,13 @@ impl Codec {
     }
 }
 
+/// Whether a value has a field that the first release stored without its default. Such an object is defaulted when it is read.
+/// Otherwise any update of a Pod would look like a forbidden change to its spec, and any update of a Deployment like a new template.
+fn may_lack_defaults(value: &[u8]) -> bool {
+    const MARKERS: [&str; 3] = [r#""service":null"#, r#""azureDisk":"#, r#""fileKeyRef":"#];
+    std::str::from_utf8(value).is_ok_and(|text| MARKERS.iter().any(|marker| text.contains(marker)))
+}
+
 /// The same content as of another revision: of a deletion, the last version at the revision at which it was deleted.
 pub(crate) fn at_revision(last: &Stored, revision: i64, cause: Option<Arc<Cause>>) -> Stored {
     let (before, now) = (last.revision.to_string(), revision.to_string());
@@ -232,6 +239,15 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
+
+    #[test]
+    fn a_pod_of_the_first_release_is_read_with_todays_defaults() {
+        let codec = Codec::new(Registry::builtin().by_resource("", "v1", "pods").unwrap());
+        let container = json!({"name": "c", "livenessProbe": {"grpc": {"port": 1, "service": null}}});
+        let pod = json!({"metadata": {"name": "a"}, "spec": {"containers": [container]}});
+        let read = codec.read("/k", &value(&pod), 7, None).unwrap().value();
+        assert_eq!(read["spec"]["containers"][0]["livenessProbe"]["grpc"], json!({"port": 1, "service": ""}));
+    }
 
     #[test]
     fn an_object_is_told_with_and_without_its_managers() {
