@@ -90,9 +90,10 @@ fn page(name: &str) -> Option<(&str, Option<u8>)> {
     let node = name.rsplit('-').next().and_then(|n| n.parse().ok());
     match name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches('-') {
         "kubelet-health" => Some(("kubelet", node)),
-        service @ ("proxy" | "network") => Some((service, node)),
+        service @ ("proxy" | "network" | "local-path") => Some((service, node)),
         service @ ("controllers" | "scheduler") => Some((service, None)),
         "dns-health" => Some(("dns", None)),
+        "metrics-server-health" => Some(("metrics-server", None)),
         _ if name.starts_with("store") && name.ends_with("-health") => Some(("store", None)),
         _ => None,
     }

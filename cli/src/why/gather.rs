@@ -12,6 +12,8 @@ use crate::access::{Api, Resource, escape};
 /// Objects a page, and pages a list.
 const PAGE: usize = 500;
 const PAGES: usize = 4;
+/// The most TLS Secrets of an Ingress that are read.
+const CERTIFICATES: usize = 10;
 
 /// A list that says something about the subject.
 struct Around {
@@ -54,11 +56,17 @@ pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name:
     if is_down || facts.failing.iter().any(|check| is_of_store(check)) {
         return facts;
     }
-    let lists = around(&resource.kind, namespace, name);
+    let mut lists = around(&resource.kind, namespace, name);
+    if resource.kind == "Ingress" {
+        lists.extend(facts.subject().into_iter().flat_map(|ingress| certificates(ingress, namespace)));
+    }
     let read = join_all(lists.iter().map(|list| all(api, &list.path))).await;
+    // A kind that takes several requests is known in full only if all of them succeed.
+    let incomplete: Vec<&str> =
+        lists.iter().zip(&read).filter(|(_, (_, end))| !matches!(end, End::Whole)).map(|(list, _)| list.kind).collect();
     for (list, (objects, end)) in lists.iter().zip(read) {
         match end {
-            End::Whole if list.whole => facts.add(list.kind, objects),
+            End::Whole if list.whole && !incomplete.contains(&list.kind) => facts.add(list.kind, objects),
             End::Whole | End::Cut => facts.add_some(list.kind, objects),
             End::Failed(outcome) => {
                 let request = format!("GET {}", list.path);
@@ -126,6 +134,21 @@ fn items(list: &serde_json::Value) -> Vec<Object> {
     list["items"].as_array().into_iter().flatten().cloned().map(Object).collect()
 }
 
+/// The Secrets that an Ingress names, each by itself, so that no other Secret is read.
+fn certificates(ingress: &Object, namespace: &str) -> Vec<Around> {
+    let entries = ingress.0["spec"]["tls"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let secret = |name: &str| Around {
+        kind: "Secret",
+        path: format!(
+            "/api/v1/namespaces/{}/secrets?fieldSelector=metadata.name%3D{}",
+            escape(namespace),
+            escape(name)
+        ),
+        whole: entries.len() <= CERTIFICATES,
+    };
+    entries.iter().take(CERTIFICATES).filter_map(|tls| tls["secretName"].as_str()).map(secret).collect()
+}
+
 /// What says something about an object of this kind.
 fn around(kind: &str, namespace: &str, name: &str) -> Vec<Around> {
     let (namespace, name) = (escape(namespace), escape(name));
@@ -189,6 +212,14 @@ fn around(kind: &str, namespace: &str, name: &str) -> Vec<Around> {
             lists.push(dns("Service", "services?fieldSelector=metadata.name%3Dkube-dns"));
             lists.push(dns("Pod", "pods?labelSelector=k8s-app%3Dkube-dns"));
         }
+        "Ingress" => {
+            lists.extend([events(), pods(), own("Service", "api/v1", "services")]);
+            lists.push(own("EndpointSlice", "apis/discovery.k8s.io/v1", "endpointslices"));
+            lists.push(cluster("IngressClass", "/apis/networking.k8s.io/v1/ingressclasses"));
+            lists.extend(makers());
+            lists.extend(nodes());
+            lists.extend(storage());
+        }
         "Deployment"
         | "ReplicaSet"
         | "StatefulSet"
@@ -204,6 +235,9 @@ fn around(kind: &str, namespace: &str, name: &str) -> Vec<Around> {
         }
         _ if !namespace.is_empty() => lists.push(events()),
         _ => {}
+    }
+    if kind == "HorizontalPodAutoscaler" {
+        lists.push(cluster("APIService", "/apis/apiregistration.k8s.io/v1/apiservices"));
     }
     lists
 }
@@ -228,7 +262,7 @@ mod tests {
 
     #[test]
     fn every_question_is_asked_once_and_there_are_few() {
-        for kind in ["Pod", "Deployment", "Service", "Node", "PersistentVolumeClaim", "Job", "Widget"] {
+        for kind in ["Pod", "Deployment", "Service", "Node", "PersistentVolumeClaim", "Job", "Ingress", "Widget"] {
             let mut paths: Vec<String> = around(kind, "default", "x").into_iter().map(|list| list.path).collect();
             let count = paths.len();
             paths.sort();

@@ -14,6 +14,7 @@ const LONG: usize = 400;
 /// The answer in a few lines: who and why, what shows it, what to do.
 pub(super) fn text(answer: &Answer, now: Timestamp) -> String {
     let mut text = match answer.component {
+        Component::None if answer.is_inconclusive() => "not fully checked".to_owned(),
         Component::None => "nothing is wrong".to_owned(),
         component => format!("{component}: {}", answer.reason),
     };

@@ -9,6 +9,9 @@ use trireme_machinery::time;
 use crate::facts::Call;
 use crate::object::{Condition, Object};
 
+/// The reason of an answer that found no fault, but could not check everything.
+pub(crate) const NOT_CHECKED: &str = "NotChecked";
+
 /// Who can hold an object up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -88,6 +91,12 @@ fn seconds<S: Serializer>(at: &Option<Timestamp>, serializer: S) -> Result<S::Ok
 // === impl Answer ===
 
 impl Answer {
+    /// Whether no fault was found only because the object could not be checked fully.
+    #[must_use]
+    pub fn is_inconclusive(&self) -> bool {
+        self.component == Component::None && self.reason == NOT_CHECKED
+    }
+
     pub(crate) fn new(component: Component, reason: impl Into<String>, sentence: impl Into<String>) -> Self {
         let (reason, sentence) = (reason.into(), sentence.into());
         Self { component, reason, sentence, since: None, evidence: Vec::new(), next: Vec::new() }

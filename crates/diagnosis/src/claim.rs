@@ -24,7 +24,7 @@ pub(crate) fn answer(facts: &Facts, claim: &Object) -> Option<Answer> {
             let sentence = format!("{claim} has lost its volume {}.", claim.text("/spec/volumeName"));
             Some(Answer::new(Component::Volume, "ClaimLost", sentence).field(claim, "status.phase", "Lost"))
         }
-        _ => Some(pending(facts, claim)),
+        _ => provisioning(facts, claim).or_else(|| Some(pending(facts, claim))),
     }
 }
 
@@ -60,6 +60,18 @@ pub(crate) fn of_pod(facts: &Facts, pod: &Object) -> Option<Answer> {
     })
 }
 
+/// The node that the volume is to be created on is down, or the provisioner has reported a failure.
+fn provisioning(facts: &Facts, claim: &Object) -> Option<Answer> {
+    let selected = facts.find("Node", "", claim.annotation(SELECTED));
+    if let Some(cause) = selected.and_then(|node| crate::node::silent(facts, node)) {
+        return Some(cause.field(claim, SELECTED, claim.annotation(SELECTED)));
+    }
+    let Class::Known(class) = class(facts, claim) else { return None };
+    let failure = facts.event(claim, &["ProvisioningFailed"]).filter(|_| class.text("/provisioner") != NOBODY)?;
+    let sentence = format!("{} cannot provision {claim}: {}", class.text("/provisioner"), failure.note());
+    Some(Answer::new(Component::Volume, "ProvisioningFailed", sentence).event(failure))
+}
+
 fn pending(facts: &Facts, claim: &Object) -> Answer {
     let class = class(facts, claim);
     let asked = claim.text("/spec/resources/requests/storage");
@@ -87,7 +99,11 @@ fn pending(facts: &Facts, claim: &Object) -> Answer {
         }
         Class::Known(class) => {
             let provisioner = class.text("/provisioner");
-            let words = format!("{claim} is waiting for {provisioner} to provision a volume.");
+            let place = match claim.annotation(SELECTED) {
+                "" => String::new(),
+                node => format!(" on node {node}"),
+            };
+            let words = format!("{claim} is waiting for {provisioner} to provision a volume{place}.");
             ("ExternalProvisioning", words, format!("check that {provisioner} is running, and read its logs"))
         }
         Class::Unseen => ("Pending", format!("{claim} is waiting for a volume."), String::new()),

@@ -62,14 +62,11 @@ impl Leader {
     }
 }
 
-/// Kinds that Trireme stores and has no controller for yet.
-const IDLE: [&str; 1] = ["HorizontalPodAutoscaler"];
-
-/// Whether the cluster's controllers are Trireme's alone, which do not know this kind yet.
-pub(crate) fn has_no_controller(facts: &Facts, kind: &str) -> bool {
+/// Whether the cluster's controllers are Trireme's alone.
+pub(crate) fn controllers_are_triremes(facts: &Facts) -> bool {
     let [stock, own] = Leader::Controllers.names();
     let has = |name: &str| leases(facts).any(|lease| lease.name().starts_with(name));
-    IDLE.contains(&kind) && has(own) && !has(stock)
+    has(own) && !has(stock)
 }
 
 fn leases(facts: &Facts) -> impl Iterator<Item = &Object> {

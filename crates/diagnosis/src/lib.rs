@@ -11,7 +11,8 @@
 //! - `workload` asks its Pods, `service` the Pods behind it, `pod` the scheduler, its `node` and its containers; so a
 //!   Deployment whose Pod fits no node is the scheduler's, not the Deployment's.
 //! - `autoscaler`, `budget`: what keeps Pods from becoming more, and from going.
-//! - `rounds`: whether anybody ever came to what a controller looks at from time to time.
+//! - `cronjob`, `ingress`, `claim`, `volume`: the rules of one kind each; `generic` reads the conditions of any other.
+//! - `all_clear`: if no rule finds a fault, whether the object is healthy or could not be checked.
 //! - `leaders`: whether scheduler and controllers give signs of life.
 //!
 //! Invariants:
@@ -20,22 +21,26 @@
 //! - Messages are read in the words that Kubernetes' own components use, so a cluster of theirs is judged as well as ours.
 //! - An old event is no finding: it counts only while the object is still in the state that the event explains.
 
+mod all_clear;
 mod answer;
 mod autoscaler;
 mod budget;
 mod calls;
 mod claim;
+mod cronjob;
 mod deletion;
 mod facts;
+mod generic;
+mod ingress;
 mod leaders;
 mod namespace;
 mod node;
 mod object;
 mod pod;
 mod refusal;
-mod rounds;
 mod service;
 mod store;
+mod volume;
 mod words;
 mod workload;
 
@@ -63,45 +68,18 @@ fn of(facts: &Facts, object: &Object) -> Answer {
         "Node" => node::answer(facts, object).or_else(|| budget::cordoned(facts, object)),
         "Service" => service::answer(facts, object),
         "PersistentVolumeClaim" => unplaced(facts, object).or_else(|| claim::answer(facts, object)),
-        "HorizontalPodAutoscaler" => rounds::answer(facts, object).or_else(|| autoscaler::answer(facts, object)),
+        "HorizontalPodAutoscaler" => autoscaler::answer(facts, object),
+        "Ingress" => ingress::answer(facts, object),
+        "PersistentVolume" => volume::answer(facts, object),
         "PodDisruptionBudget" => budget::answer(facts, object),
         kind if workload::is_one(kind) => workload::answer(facts, object),
-        _ => conditions(object),
+        _ => generic::answer(object),
     };
-    found.unwrap_or_else(|| healthy(facts, object))
+    found.unwrap_or_else(|| all_clear::answer(facts, object))
 }
 
 /// A claim's volume is made where its Pod is to be: what keeps the Pod from having a node keeps the claim waiting.
 fn unplaced(facts: &Facts, claim: &Object) -> Option<Answer> {
     let cause = pod::answer(facts, claim::awaited(facts, claim)?)?;
     Some(cause.field(claim, "status.phase", "Pending: it gets its volume when its Pod has a node"))
-}
-
-/// Of a kind that no rule knows, the conditions that most kinds have.
-fn conditions(object: &Object) -> Option<Answer> {
-    let bad = ["Ready", "Available", "Established", "Synced"].into_iter().find_map(|name| {
-        let condition = object.condition(name)?;
-        (condition.status != "True").then_some(condition)
-    })?;
-    let reason = if bad.reason.is_empty() { "NotReady" } else { bad.reason };
-    let sentence = format!("{object} is not {}: {}", bad.kind, bad.message);
-    Some(Answer::new(Component::Controllers, reason, sentence).condition(object, &bad))
-}
-
-/// Nothing is wrong.
-fn healthy(facts: &Facts, object: &Object) -> Answer {
-    let answer = Answer::new(Component::None, "Healthy", format!("Nothing is blocking {object}{}.", state(object)));
-    let hint = if object.kind() == "Service" { service::hint(facts, object) } else { None };
-    hint.into_iter().fold(answer, Answer::next)
-}
-
-/// What there is to say of an object that is well.
-fn state(object: &Object) -> String {
-    match object.kind() {
-        "Pod" => format!(": it is {}{}", object.text("/status/phase"), pod::history(object)),
-        "Node" => ": it is Ready".to_owned(),
-        "PersistentVolumeClaim" => format!(": it is bound to {}", object.text("/spec/volumeName")),
-        kind if workload::is_one(kind) => format!(": {}", workload::count(object)),
-        _ => String::new(),
-    }
 }

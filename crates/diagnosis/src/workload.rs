@@ -7,7 +7,7 @@ use crate::facts::Facts;
 use crate::leaders::{Leader, Standing};
 use crate::object::Object;
 use crate::words::{count as counted, quoted};
-use crate::{calls, leaders, pod, refusal, rounds};
+use crate::{calls, cronjob, deletion, pod, refusal};
 
 /// Kinds whose controllers make Pods, or make one of these.
 const KINDS: [&str; 7] =
@@ -24,10 +24,13 @@ pub(crate) fn answer(facts: &Facts, workload: &Object) -> Option<Answer> {
         return None;
     }
     let found = refused(facts, workload)
+        .or_else(|| managed_elsewhere(workload))
         .or_else(|| unseen(facts, workload))
         .or_else(|| over(facts, workload))
         .or_else(|| below(facts, workload))
         .or_else(|| halted(workload))
+        .or_else(|| awaits_termination(facts, workload))
+        .or_else(|| awaits_deletion(workload))
         .or_else(|| incomplete(facts, workload))
         .or_else(|| uncounted(facts, workload));
     found.map(|answer| with_state(workload, answer))
@@ -86,11 +89,21 @@ fn refused(facts: &Facts, workload: &Object) -> Option<Answer> {
     refusal::answer(&what, event.note()).map(|answer| answer.event(event))
 }
 
+/// A Job that the Job controller leaves to another, which has not started it.
+fn managed_elsewhere(job: &Object) -> Option<Answer> {
+    let manager = job.at("/spec/managedBy").as_str().filter(|manager| *manager != "kubernetes.io/job-controller")?;
+    let sentence = format!("{job} is managed by {manager}, which has not started it.");
+    let answer =
+        Answer::new(Component::Controllers, "ManagedExternally", sentence).field(job, "spec.managedBy", manager);
+    (job.at("/status/startTime").is_null() && !is_suspended(job))
+        .then(|| answer.next(format!("check that {manager} is running")))
+}
+
 /// Its controller has not seen it as it is now.
 fn unseen(facts: &Facts, workload: &Object) -> Option<Answer> {
     let generation = workload.number("/metadata/generation").unwrap_or_default();
     let (is_behind, path) = match workload.kind() {
-        "CronJob" => return rounds::answer(facts, workload),
+        "CronJob" => return cronjob::answer(facts, workload),
         "Job" => (workload.at("/status/startTime").is_null() && !is_suspended(workload), "status.startTime"),
         _ => (
             workload.number("/status/observedGeneration").unwrap_or_default() < generation,
@@ -105,10 +118,6 @@ fn unseen(facts: &Facts, workload: &Object) -> Option<Answer> {
 /// It waits for its controller.
 pub(crate) fn controllers(facts: &Facts, workload: &Object, what: &str) -> Answer {
     let kind = workload.kind();
-    if leaders::has_no_controller(facts, kind) {
-        let sentence = format!("{workload} is not reconciled: Trireme has no controller for {kind}s yet.");
-        return Answer::new(Component::Controllers, "NoController", sentence).since(workload.created());
-    }
     let standing = Leader::Controllers.standing(facts);
     let silence = Leader::Controllers.silence(facts);
     let reason = if matches!(standing, Standing::Silent(_)) { "ControllersNotRunning" } else { "NotObserved" };
@@ -117,7 +126,7 @@ pub(crate) fn controllers(facts: &Facts, workload: &Object, what: &str) -> Answe
     answer.next(format!("check that the {kind} controller is running"))
 }
 
-fn is_finished(workload: &Object) -> bool {
+pub(crate) fn is_finished(workload: &Object) -> bool {
     ["Complete", "Failed"].iter().any(|kind| workload.condition(kind).is_some_and(|c| c.status == "True"))
 }
 
@@ -207,6 +216,26 @@ fn halted(workload: &Object) -> Option<Answer> {
             Answer::new(Component::Client, "DeploymentPaused", sentence).field(workload, "spec.paused", "true");
         answer.next(format!("kubectl rollout resume {kind} {}{n}", quoted(workload.name())))
     })
+}
+
+/// A StatefulSet replaces a Pod only once it is gone, and so does a Job that is configured to wait.
+fn awaits_termination(facts: &Facts, workload: &Object) -> Option<Answer> {
+    let waits = workload.kind() == "StatefulSet" || workload.text("/spec/podReplacementPolicy") == "Failed";
+    pods(facts, workload).into_iter().filter(|_| waits).find_map(|pod| deletion::answer(facts, pod))
+}
+
+/// With the `OnDelete` strategy, a new template reaches only the Pods that a user deletes.
+fn awaits_deletion(workload: &Object) -> Option<Answer> {
+    let updated = workload.number("/status/updatedReplicas").or(workload.number("/status/updatedNumberScheduled"));
+    let outdated = wanted(workload) - updated.unwrap_or_default();
+    let exist = workload.number("/status/replicas").or(workload.number("/status/currentNumberScheduled"));
+    if workload.text("/spec/updateStrategy/type") != "OnDelete" || outdated <= 0 || exist < Some(wanted(workload)) {
+        return None;
+    }
+    let sentence =
+        format!("{workload} updates a Pod only when it is deleted; {outdated} of {} are outdated.", wanted(workload));
+    let answer = Answer::new(Component::Client, "UpdateOnDelete", sentence);
+    Some(answer.field(workload, "spec.updateStrategy.type", "OnDelete").next("delete the outdated Pods one at a time"))
 }
 
 /// No Pod is in trouble, but some are missing.

@@ -20,6 +20,14 @@ pub(crate) fn answer(facts: &Facts, service: &Object) -> Option<Answer> {
     STEPS.iter().find_map(|step| step(facts, service))
 }
 
+/// What keeps a client that connects to the Pods directly, as an ingress controller does, from finding one.
+pub(crate) fn behind(facts: &Facts, service: &Object) -> Option<Answer> {
+    if service.text("/spec/type") == "ExternalName" {
+        return None;
+    }
+    endpoints::selected(facts, service).or_else(|| endpoints::sliced(facts, service))
+}
+
 /// What may be odd about one with which nothing is wrong.
 pub(crate) fn hint(facts: &Facts, service: &Object) -> Option<String> {
     endpoints::odd_port(facts, service)

@@ -11,6 +11,7 @@ cases:
   why: HorizontalPodAutoscaler/default/web
   answer: client FailedGetResourceMetric
   objects:
+  - {kind: APIService, metadata: {name: v1beta1.metrics.k8s.io, uid: m}, spec: {group: metrics.k8s.io}, status: {conditions: [{type: Available, status: "True"}]}}
   - *web
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h}, spec: {scaleTargetRef: {kind: Deployment, name: web}}, status: {conditions: [{type: ScalingActive, status: "False", reason: FailedGetResourceMetric, message: "the HPA was unable to compute the replica count: failed to get cpu utilization: missing request for cpu in container c of Pod web-1"}]}}
 - about: an autoscaler whose target does not run
@@ -62,10 +63,9 @@ cases:
   - *budget
   - {kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "True"}]}}
   - {kind: Pod, metadata: {name: a, namespace: default, uid: a, labels: {app: web}}, spec: {nodeName: n1}, status: {phase: Running, containerStatuses: [{name: c, restartCount: 3, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 1, reason: Error}}}]}}
-- about: an autoscaler where only Trireme's controllers run, which have none for it
+- about: an autoscaler that running controllers have not evaluated
   why: HorizontalPodAutoscaler/default/web
-  answer: controllers NoController
-  says: ["Trireme has no controller for HorizontalPodAutoscalers yet"]
+  answer: controllers NotObserved
   objects:
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h, creationTimestamp: "2026-01-01T00:50:00Z"}, spec: {maxReplicas: 3}, status: {desiredReplicas: 0}}
   - &workers {kind: Lease, metadata: {name: trireme-controllers-0, namespace: kube-system, uid: l}, spec: {holderIdentity: a, renewTime: "2026-01-01T00:59:55.000000Z"}}
@@ -81,3 +81,16 @@ cases:
   objects:
   - {kind: CronJob, metadata: {name: nightly, namespace: default, uid: c, creationTimestamp: "2026-01-01T00:59:59Z"}, spec: {schedule: "0 3 * * *"}}
   - *workers
+- about: an autoscaler whose metrics server is down
+  why: HorizontalPodAutoscaler/default/web
+  answer: controllers FailedGetResourceMetric
+  says: ["the metrics server is unavailable", "APIService v1beta1.metrics.k8s.io"]
+  objects:
+  - {kind: APIService, metadata: {name: v1beta1.metrics.k8s.io, uid: m}, spec: {group: metrics.k8s.io}, status: {conditions: [{type: Available, status: "False", reason: FailedDiscoveryCheck, message: failing or missing response}]}}
+  - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h}, status: {conditions: [{type: ScalingActive, status: "False", reason: FailedGetResourceMetric}]}}
+- about: an autoscaler with a good status that stopped controllers left behind
+  why: HorizontalPodAutoscaler/default/web
+  answer: controllers ControllersNotRunning
+  objects:
+  - {kind: Lease, metadata: {name: kube-controller-manager, namespace: kube-system, uid: l}, spec: {holderIdentity: a, renewTime: "2026-01-01T00:30:00.000000Z"}}
+  - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h}, status: {conditions: [{type: ScalingActive, status: "True"}]}}

@@ -153,3 +153,22 @@ cases:
   - {kind: Deployment, metadata: {name: web, namespace: default, uid: d, deletionTimestamp: "2026-01-01T00:50:00Z", finalizers: [foregroundDeletion]}}
   - {kind: ReplicaSet, metadata: {name: r, namespace: default, uid: r, deletionTimestamp: "2026-01-01T00:50:00Z", finalizers: [foregroundDeletion], ownerReferences: [{uid: d, controller: true}]}}
   - {kind: Pod, metadata: {name: a, namespace: default, uid: a, deletionTimestamp: "2026-01-01T00:50:00Z", finalizers: [example.com/hold], ownerReferences: [{uid: r, controller: true}]}}
+- about: the provisioner rejects a claim
+  why: PersistentVolumeClaim/default/raw
+  answer: volume ProvisioningFailed
+  says: ["block volumes are not supported"]
+  objects:
+  - {kind: StorageClass, metadata: {name: local-path, uid: sc}, provisioner: local-path.trireme.io}
+  - {kind: PersistentVolumeClaim, metadata: {name: raw, namespace: default, uid: c}, spec: {storageClassName: local-path}, status: {phase: Pending}}
+  - {kind: Event, metadata: {name: e, namespace: default, uid: e}, reason: ProvisioningFailed, message: block volumes are not supported, involvedObject: {kind: PersistentVolumeClaim, name: raw, uid: c}}
+- about: a retained volume whose claim is gone
+  why: PersistentVolume/old
+  answer: client VolumeReleased
+  objects:
+  - {kind: PersistentVolume, metadata: {name: old, uid: v}, spec: {persistentVolumeReclaimPolicy: Retain}, status: {phase: Released}}
+- about: a released volume that its provisioner does not delete
+  why: PersistentVolume/old
+  answer: volume VolumeReleased
+  says: [local-path.trireme.io]
+  objects:
+  - {kind: PersistentVolume, metadata: {name: old, uid: v, annotations: {pv.kubernetes.io/provisioned-by: local-path.trireme.io}}, spec: {persistentVolumeReclaimPolicy: Delete}, status: {phase: Released}}

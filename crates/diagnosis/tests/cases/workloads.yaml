@@ -142,3 +142,50 @@ cases:
   answer: none Healthy
   objects:
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h, creationTimestamp: "2026-01-01T00:50:00Z"}, spec: {maxReplicas: 3}, status: {currentReplicas: 1, desiredReplicas: 1, conditions: [{type: AbleToScale, status: "True", reason: ReadyForNewScale}]}}
+- about: a CronJob that ran once and was then left behind
+  why: CronJob/default/tick
+  answer: controllers NotObserved
+  says: ["the run of 2026-01-01T00:35:00Z"]
+  objects:
+  - {kind: CronJob, metadata: {name: tick, namespace: default, uid: t}, spec: {schedule: "*/5 * * * *"}, status: {lastScheduleTime: "2026-01-01T00:30:00Z"}}
+- about: a CronJob whose previous run blocks the next
+  why: CronJob/default/tick
+  answer: workload JobAlreadyActive
+  says: ["Job tick-1 is still active"]
+  objects:
+  - {kind: CronJob, metadata: {name: tick, namespace: default, uid: t}, spec: {schedule: "*/5 * * * *", concurrencyPolicy: Forbid}, status: {lastScheduleTime: "2026-01-01T00:30:00Z", active: [{name: tick-1}]}}
+- about: a CronJob that missed its starting deadline, in its own time zone
+  why: CronJob/default/tick
+  answer: client MissSchedule
+  says: ["the run of 2026-01-01T00:30:00Z"]
+  objects:
+  - {kind: CronJob, metadata: {name: tick, namespace: default, uid: t}, spec: {schedule: "30 1 * * *", timeZone: Europe/Berlin, startingDeadlineSeconds: 5}, status: {lastScheduleTime: "2025-12-31T00:30:00Z"}}
+- about: a CronJob for the 30th of February
+  why: CronJob/default/tick
+  answer: client InvalidSchedule
+  objects:
+  - {kind: CronJob, metadata: {name: tick, namespace: default, uid: t, creationTimestamp: "2026-01-01T00:50:00Z"}, spec: {schedule: "0 0 30 2 *"}}
+- about: a Job of another controller
+  why: Job/default/train
+  answer: controllers ManagedExternally
+  objects:
+  - {kind: Job, metadata: {name: train, namespace: default, uid: j}, spec: {managedBy: kueue.x-k8s.io/multikueue}}
+- about: a running Job whose Pods the caller may not see
+  why: Job/default/train
+  answer: none NotChecked
+  unseen: [Pod]
+  objects:
+  - {kind: Job, metadata: {name: train, namespace: default, uid: j}, status: {startTime: "2026-01-01T00:50:00Z", active: 1}}
+- about: a StatefulSet that waits for a terminating Pod
+  why: StatefulSet/default/db
+  answer: client Finalizer
+  says: ["example.com/backup"]
+  objects:
+  - {kind: StatefulSet, metadata: {name: db, namespace: default, uid: s, generation: 1}, spec: {replicas: 1}, status: {observedGeneration: 1, replicas: 1}}
+  - {kind: Pod, metadata: {name: db-0, namespace: default, uid: p, deletionTimestamp: "2026-01-01T00:50:00Z", finalizers: [example.com/backup], ownerReferences: [{kind: StatefulSet, name: db, uid: s, controller: true}]}, spec: {nodeName: n1}}
+- about: a StatefulSet that updates on deletion
+  why: StatefulSet/default/db
+  answer: client UpdateOnDelete
+  unseen: [Pod]
+  objects:
+  - {kind: StatefulSet, metadata: {name: db, namespace: default, uid: s, generation: 2}, spec: {replicas: 3, updateStrategy: {type: OnDelete}}, status: {observedGeneration: 2, replicas: 3, readyReplicas: 3, updatedReplicas: 1}}

@@ -1,0 +1,27 @@
+# Kinds without rules of their own.
+cases:
+- about: a custom resource without a status
+  why: Widget/default/w
+  answer: none NotChecked
+  objects:
+  - {kind: Widget, metadata: {name: w, namespace: default, uid: w, generation: 1}, status: {}}
+- about: one that is Ready
+  why: Widget/default/w
+  answer: none Healthy
+  objects:
+  - {kind: Widget, metadata: {name: w, namespace: default, uid: w, generation: 1}, status: {conditions: [{type: Ready, status: "True"}]}}
+- about: one that was Ready before its last change
+  why: Widget/default/w
+  answer: controllers NotObserved
+  objects:
+  - {kind: Widget, metadata: {name: w, namespace: default, uid: w, generation: 2}, status: {conditions: [{type: Ready, status: "True", observedGeneration: 1}]}}
+- about: one that is Stalled
+  why: Widget/default/w
+  answer: controllers BuildFailed
+  objects:
+  - {kind: Widget, metadata: {name: w, namespace: default, uid: w, generation: 1}, status: {conditions: [{type: Stalled, status: "True", reason: BuildFailed}]}}
+- about: a ConfigMap only holds data
+  why: ConfigMap/default/w
+  answer: none Healthy
+  objects:
+  - {kind: ConfigMap, metadata: {name: w, namespace: default, uid: w, generation: 1}, status: {}}
