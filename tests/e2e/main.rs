@@ -4,6 +4,7 @@
 //! installs; `cargo xtask e2e` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on ends")]
 
+mod application;
 mod apply;
 mod bare;
 mod bus;
@@ -19,6 +20,7 @@ mod kubectl;
 mod life;
 mod metrics;
 mod pages;
+mod pod_lifecycle;
 mod quotas;
 mod released_data;
 mod relocation;

@@ -85,6 +85,7 @@ impl Suite {
             Self::E2e => {
                 cache_go_clients()?;
                 setup::with_clients()?;
+                application_image()?;
                 nextest::prepare()
             }
             Self::Golden => golden::prepare(),
@@ -110,6 +111,17 @@ impl Suite {
             Self::Conformance => conformance::run_quick(),
         }
     }
+}
+
+/// Builds the image with PostgreSQL and nginx on which the example chart is tested, unless it is cached.
+fn application_image() -> anyhow::Result<()> {
+    let archive = paths::cache().join("images/debian-apps-1.tar");
+    if archive.exists() {
+        return Ok(());
+    }
+    require(host::find("apt-get").is_some(), "needs apt to build an image with PostgreSQL")?;
+    println!("setup: building {}", archive.display());
+    run(command("tests/e2e/application/build-image.sh").arg(archive))
 }
 
 /// Fills Go's caches, so that the end-to-end tests can link `tests/clients/go` quickly and without a network.

@@ -1,0 +1,98 @@
+//! The example chart, installed by Helm: PostgreSQL on a claim, a migration hook, a CronJob and an autoscaled nginx.
+
+use std::{
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
+
+use anyhow::ensure;
+use trireme_testkit::{Cluster, Options, installed, kubectl, poll, program};
+
+use crate::support::{self, LONG};
+
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/logbook");
+/// Built by `application/build-image.sh`.
+const IMAGE: &str = "trireme.test/debian-apps:1";
+const FAST_AUTOSCALING: &str =
+    "--set metrics-server.metric-resolution=10s --set controllers.horizontal-pod-autoscaler-sync-period=2s";
+/// Longer than the minute that the CronJob can take to be due.
+const VERY_LONG: Duration = Duration::from_secs(150);
+
+#[test]
+fn the_example_chart_runs_scales_and_keeps_its_rows() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new(FAST_AUTOSCALING))?;
+    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    install(&cluster)?;
+    let address = kubectl("get service logbook-web --output jsonpath={.spec.clusterIP}")?;
+    let shows = |entry: &str| {
+        poll::until(entry, VERY_LONG, || {
+            let page = support::http_get(&address, 80, "/")?;
+            ensure!(page.contains(entry), "the page is {page:?}");
+            Ok(())
+        })
+    };
+    shows("migrated to revision 1")?;
+
+    under_load(&address, || {
+        poll::until("the autoscaler to add Pods", VERY_LONG, || {
+            let ready = kubectl("get deployment logbook-web --output jsonpath={.status.readyReplicas}")?;
+            ensure!(ready == "3", "{}", kubectl("describe hpa logbook-web")?);
+            Ok(())
+        })
+    })?;
+    shows("all is well")?;
+
+    // Each page can show a new entry only if the database is up, and the earlier ones only if it has its data.
+    kubectl("delete pod logbook-db-0")?;
+    add_entry(&cluster, "after the deletion")?;
+    shows("after the deletion")?;
+    cluster.stop()?;
+    cluster.start()?;
+    let entries = add_entry(&cluster, "after the restart")?;
+    for entry in ["migrated to revision 1", "all is well", "after the deletion"] {
+        ensure!(entries.contains(entry), "{entry:?} is not among {entries:?}");
+    }
+    shows("after the restart")
+}
+
+/// Installs the chart where Pods must meet the strictest Pod Security Standard.
+fn install(cluster: &Cluster) -> anyhow::Result<()> {
+    let mut load = Command::new(program()?);
+    load.args(["image", "load", "--state-dir"]).arg(cluster.state()).arg(installed("images/debian-apps-1.tar"));
+    kubectl::run(load, "")?.ok()?;
+    cluster.kubectl("label namespace default pod-security.kubernetes.io/enforce=restricted")?.ok()?;
+
+    let mut helm = Command::new(installed("bin/helm"));
+    helm.args(["install", "logbook", CHART, "--wait", "--timeout=100s"]);
+    helm.arg(format!("--set=database.image={IMAGE},web.image={IMAGE}"));
+    helm.env("KUBECONFIG", cluster.kubeconfig()).env("HOME", cluster.state());
+    let output = kubectl::run(helm, "")?;
+    ensure!(output.code == 0, "{output:?}\n{}", cluster.kubectl("describe pods,pvc")?.stdout);
+    Ok(())
+}
+
+/// Runs `work` while a client requests the page in a loop.
+fn under_load(address: &str, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !done.load(Ordering::Relaxed) {
+                let _lost_while_scaling = support::http_get(address, 80, "/");
+                // Bounds the connections that conntrack has to remember.
+                thread::sleep(Duration::from_millis(1));
+            }
+        });
+        let result = work();
+        done.store(true, Ordering::Relaxed);
+        result
+    })
+}
+
+/// Adds an entry as soon as the database accepts it, and returns all entries.
+fn add_entry(cluster: &Cluster, text: &str) -> anyhow::Result<String> {
+    let sql = format!("INSERT INTO entries (text) VALUES ('{text}'); SELECT text FROM entries");
+    let psql = ["exec", "deployment/logbook-web", "--container=render", "--", "psql", "--command", &sql];
+    poll::until(text, LONG * 2, || cluster.kubectl_with(&psql, "")?.ok())
+}

@@ -1,0 +1,169 @@
+//! What a kubelet reports and enforces while a Pod runs and stops.
+
+use trireme_testkit::{Cluster, Options};
+
+/// A Pod with this spec, given as indented YAML.
+fn pod(name: &str, spec: &str) -> String {
+    format!("---\napiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec:{spec}")
+}
+
+fn wait(cluster: &Cluster, pod: &str, field: &str, value: &str) -> anyhow::Result<()> {
+    cluster.kubectl(&format!("wait pod/{pod} --for=jsonpath={{{field}}}={value} --timeout=60s"))?.ok().map(drop)
+}
+
+fn wait_ready(cluster: &Cluster, pods: &str) -> anyhow::Result<()> {
+    cluster.kubectl(&format!("wait pod {pods} --for=condition=Ready --timeout=60s"))?.ok().map(drop)
+}
+
+/// Its liveness probe fails first, and stopping it then takes minutes.
+const HUNG: &str = "
+  terminationGracePeriodSeconds: 300
+  containers:
+  - name: a
+    image: trireme.local/echo:1
+    livenessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, failureThreshold: 2, timeoutSeconds: 5}
+    readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, failureThreshold: 5, timeoutSeconds: 5}
+    lifecycle: {preStop: {sleep: {seconds: 300}}}
+  - {name: b, image: 'trireme.local/echo:1', env: [{name: ECHO_PORT, value: '8081'}]}
+";
+
+#[test]
+fn probes_and_exits_are_reported_while_a_container_is_being_stopped() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new(""))?;
+    cluster.apply(&pod("hung", HUNG))?;
+    wait_ready(&cluster, "hung")?;
+    cluster.kubectl("exec hung -c a -- /echo get 127.0.0.1:8080/unready")?.ok()?;
+    wait(&cluster, "hung", ".status.containerStatuses[0].ready", "false")?;
+    cluster.kubectl("exec hung -c a -- /echo get 127.0.0.1:8081/exit?code=7")?;
+    wait(&cluster, "hung", ".status.containerStatuses[1].state.terminated.exitCode", "7")?;
+    wait(&cluster, "hung", ".status.containerStatuses[0].restartCount", "0")
+}
+
+/// It exits with 0 on SIGTERM.
+const PLAIN: &str = "
+  containers: [{name: c, image: 'trireme.local/echo:1'}]
+";
+
+const STUCK_IN_HOOK: &str = "
+  containers: [{name: c, image: 'trireme.local/echo:1', lifecycle: {postStart: {exec: {command: [/echo, sleep, '600']}}}}]
+";
+
+#[test]
+fn a_deadline_that_is_set_later_fails_the_pod() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new(""))?;
+    cluster.apply(&(pod("stuck", STUCK_IN_HOOK) + &pod("plain", PLAIN)))?;
+    wait_ready(&cluster, "plain")?;
+    for name in ["plain", "stuck"] {
+        cluster.kubectl(&format!(r#"patch pod {name} --patch={{"spec":{{"activeDeadlineSeconds":1}}}}"#))?.ok()?;
+        wait(&cluster, name, ".status.reason", "DeadlineExceeded")?;
+        wait(&cluster, name, ".status.phase", "Failed")?;
+    }
+    wait(&cluster, "plain", ".status.containerStatuses[0].state.terminated.exitCode", "0")
+}
+
+/// The main container's hooks get a 404 and outlast the test; the sidecar's hook makes it unready.
+const WITH_SIDECAR: &str = "
+  terminationGracePeriodSeconds: 300
+  initContainers:
+  - name: sidecar
+    image: trireme.local/echo:1
+    restartPolicy: Always
+    startupProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, failureThreshold: 60}
+    readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, timeoutSeconds: 5}
+    lifecycle: {preStop: {httpGet: {path: /unready, port: 8080}}}
+  containers:
+  - name: main
+    image: trireme.local/echo:1
+    args: [sleep]
+    lifecycle: {postStart: {httpGet: {path: '/fail?code=404', port: 8080}}, preStop: {sleep: {seconds: 300}}}
+";
+
+#[test]
+fn a_sidecar_drains_while_the_main_container_stops() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new(""))?;
+    cluster.apply(&pod("mesh", WITH_SIDECAR))?;
+    wait_ready(&cluster, "mesh")?;
+    cluster.kubectl("delete pod mesh --wait=false")?.ok()?;
+    wait(&cluster, "mesh", ".status.initContainerStatuses[0].ready", "false")?;
+    for container in ["sidecar", "main"] {
+        assert_eq!(cluster.kubectl(&format!("exec mesh -c {container} -- /echo say running"))?.ok()?, "running\n");
+    }
+    Ok(())
+}
+
+const RESIZABLE: &str = "
+  containers:
+  - name: c
+    image: trireme.local/echo:1
+    resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {cpu: 200m, memory: 64Mi}}
+    resizePolicy: [{resourceName: cpu, restartPolicy: RestartContainer}]
+";
+
+#[test]
+fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
+    const STATUS: &str = ".status.containerStatuses[0]";
+    const ERROR: &str = r#".status.conditions[?(@.type=="PodResizeInProgress")].reason"#;
+    let cluster = Cluster::up(Options::new(""))?;
+    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    let resize = |resources: &str| {
+        let patch = format!(r#"{{"spec":{{"containers":[{{"name":"c","resources":{resources}}}]}}}}"#);
+        kubectl(&format!("patch pod app --subresource=resize --patch={patch}"))
+    };
+    let limit = || {
+        let cat = |file| kubectl(&format!("exec app -- /echo cat /sys/fs/cgroup/{file}"));
+        cat("memory.max").or_else(|_| cat("memory/memory.limit_in_bytes"))
+    };
+    cluster.apply(&pod("app", RESIZABLE))?;
+    wait_ready(&cluster, "app")?;
+    for mebibytes in [128, 48] {
+        resize(&format!(r#"{{"limits":{{"memory":"{mebibytes}Mi"}}}}"#))?;
+        wait(&cluster, "app", &format!("{STATUS}.resources.limits.memory"), &format!("{mebibytes}Mi"))?;
+        assert_eq!(limit()?, format!("{}\n", mebibytes << 20));
+    }
+
+    resize(r#"{"requests":{"memory":"8Ki"},"limits":{"memory":"8Ki"}}"#)?;
+    wait(&cluster, "app", ERROR, "Error")?;
+    wait(&cluster, "app", &format!("{STATUS}.resources.limits.memory"), "48Mi")?;
+    wait(&cluster, "app", &format!("{STATUS}.restartCount"), "0")?;
+
+    resize(r#"{"limits":{"cpu":"400m","memory":"48Mi"}}"#)?;
+    wait(&cluster, "app", &format!("{STATUS}.restartCount"), "1")?;
+    wait(&cluster, "app", &format!("{STATUS}.resources.limits.cpu"), "400m")?;
+    assert!(!kubectl("get pod app -o jsonpath={.status.conditions[*].type}")?.contains("Resize"));
+    Ok(())
+}
+
+#[test]
+fn a_deleted_mirror_pod_returns_with_its_status() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new(""))?;
+    let manifests = cluster.state().join("nodes/1/manifests");
+    std::fs::create_dir_all(&manifests)?;
+    std::fs::write(manifests.join("web.yaml"), pod("web", PLAIN))?;
+    let container = || {
+        cluster.kubectl("wait pod/web-node-1 --for=create --timeout=60s")?.ok()?;
+        wait_ready(&cluster, "web-node-1")?;
+        cluster.kubectl("get pod web-node-1 -o jsonpath={.status.containerStatuses[0].containerID}")?.ok()
+    };
+    let before = container()?;
+    cluster.kubectl("delete pod web-node-1 --timeout=60s")?.ok()?;
+    assert_eq!(container()?, before);
+    Ok(())
+}
+
+/// An empty directory already takes more than this limit on most filesystems; the file makes sure of it.
+const OVER_ITS_LIMIT: &str = "
+  initContainers:
+  - {name: fill, image: 'trireme.local/echo:1', args: [write, /d/file, text], volumeMounts: [{name: d, mountPath: /d}]}
+  containers: [{name: c, image: 'trireme.local/echo:1'}]
+  volumes: [{name: d, emptyDir: {sizeLimit: '1'}}]
+";
+
+#[test]
+fn a_pod_that_exceeds_the_size_limit_of_an_empty_dir_is_evicted() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new(""))?;
+    cluster.apply(&pod("full", OVER_ITS_LIMIT))?;
+    wait(&cluster, "full", ".status.reason", "Evicted")?;
+    let message = cluster.kubectl("get pod full -o jsonpath={.status.message}")?.ok()?;
+    assert_eq!(message, "Usage of EmptyDir volume \"d\" exceeds the limit \"1\". ");
+    Ok(())
+}
