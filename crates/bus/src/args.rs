@@ -7,19 +7,19 @@ use crate::transport::NatsOptions;
 /// How to reach the NATS servers; the store and the API servers take the same flags.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct BusArgs {
-    /// NATS servers, by comma; without them API servers follow the store's own Watch
+    /// Comma-separated NATS server URLs. Without them, API servers watch the store directly.
     #[arg(long, value_name = "URL,…")]
     pub nats_url: Option<String>,
-    /// CA of the NATS servers; with it the connection must be TLS
+    /// CA bundle for verifying the NATS servers. Requires TLS when set.
     #[arg(long, value_name = "FILE")]
     pub nats_ca_file: Option<PathBuf>,
-    /// Our certificate towards the NATS servers
+    /// Client certificate for NATS.
     #[arg(long, value_name = "FILE", requires = "nats_key_file")]
     pub nats_cert_file: Option<PathBuf>,
-    /// Its key
+    /// Private key of --nats-cert-file.
     #[arg(long, value_name = "FILE", requires = "nats_cert_file")]
     pub nats_key_file: Option<PathBuf>,
-    /// Credentials of a NATS account
+    /// Credentials file of a NATS account.
     #[arg(long, value_name = "FILE")]
     pub nats_creds_file: Option<PathBuf>,
 }

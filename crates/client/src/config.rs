@@ -10,22 +10,22 @@ use crate::error::Error;
 /// Flags of every component that talks to an API server.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ClientArgs {
-    /// Path to the kubeconfig file; without it, the service account of the Pod this runs in.
+    /// Path to the kubeconfig file. Defaults to the Pod's service account.
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Address of the API server, instead of the kubeconfig's.
+    /// Address of the API server; overrides the kubeconfig.
     #[arg(long, value_name = "URL")]
     pub master: Option<String>,
-    /// Address of the API server's gRPC door, as in https://10.0.0.1:6444; several with commas. Without it, Kubernetes' REST API.
+    /// Comma-separated gRPC endpoints of the API server, such as https://10.0.0.1:6444. Without them, the REST API is used.
     #[arg(long, value_name = "URL")]
     pub resources_endpoint: Option<String>,
-    /// Requests a second to the API server; unset or negative: the server alone limits.
+    /// Requests per second to the API server. Unset or negative: no client-side limit.
     #[arg(long, value_name = "N")]
     pub kube_api_qps: Option<f64>,
-    /// Requests at once above that rate.
+    /// Burst size above --kube-api-qps.
     #[arg(long, value_name = "N")]
     pub kube_api_burst: Option<u32>,
-    /// Events name the trace in which they were recorded, in the annotation trireme.dev/trace-id.
+    /// Annotate each Event with its trace ID, as trireme.dev/trace-id.
     #[arg(long)]
     pub event_trace_ids: bool,
 }

@@ -169,11 +169,11 @@ impl Writer {
                 return true;
             }
             Ok(Err(error)) if error.code() == Some(403) && lasts && !self.told => {
-                tracing::warn!(lease = self.settings.name(), %error, "nobody can see how far this component is");
+                tracing::warn!(lease = self.settings.name(), %error, "cannot publish this component's synced revision");
                 self.told = true;
             }
-            Ok(Err(error)) => tracing::debug!(%error, "the lease is not renewed"),
-            Err(_) => tracing::debug!("the lease is not renewed in time"),
+            Ok(Err(error)) => tracing::debug!(%error, "failed to renew the lease"),
+            Err(_) => tracing::debug!("timed out renewing the lease"),
         }
         false
     }

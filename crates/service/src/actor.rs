@@ -233,7 +233,7 @@ async fn supervise<A, F>(
         };
         state.send_replace(State::Restarting);
         metrics::counter!("trireme_actor_restarts_total", "actor" => name.clone()).increment(1);
-        tracing::error!(actor = name, "actor panicked and is made again: {fall}");
+        tracing::error!(actor = name, "actor panicked; restarting it: {fall}");
         tokio::select! {
             () = tokio::time::sleep(backoff.after(begun.elapsed())) => {}
             () = stop.cancelled() => break,
@@ -266,7 +266,7 @@ fn start_host(number: usize) -> Host {
         let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => {
-                tracing::error!(%error, "no runtime for actors");
+                tracing::error!(%error, "failed to create the actor runtime");
                 return;
             }
         };
@@ -277,7 +277,7 @@ fn start_host(number: usize) -> Host {
         });
     });
     if let Err(error) = started {
-        tracing::error!(%error, "no thread for actors");
+        tracing::error!(%error, "failed to spawn an actor thread");
     }
     sender
 }

@@ -13,29 +13,29 @@ use crate::Error;
 /// The flags that every service takes.
 #[derive(Clone, Debug, Args)]
 pub struct CommonArgs {
-    /// YAML file: a mapping from flag names to values, which the command line overrides; or, for services that have
-    /// one, the component's configuration kind
+    /// YAML file that maps flag names to values, or the component's configuration kind if it has one. The command line
+    /// takes precedence.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// OTLP gRPC address of the trace collector; without it no span is sent
+    /// OTLP/gRPC endpoint of the trace collector. Without it, no spans are exported.
     #[arg(long, value_name = "URL", env = "TRIREME_OTLP_ENDPOINT")]
     pub otlp_endpoint: Option<String>,
-    /// Part of all traces that is recorded, 0 to 1, decided by trace id
+    /// Fraction of traces to record, from 0 to 1, chosen by trace ID.
     #[arg(long, value_name = "RATIO", default_value_t = 1.0, value_parser = parse_ratio, env = "TRIREME_TRACE_SAMPLING")]
     pub trace_sampling: f64,
-    /// Form of log lines: text or json
+    /// Log format: text or json.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     pub log_format: LogFormat,
-    /// How much is logged: 0 what an operator needs, 4 what a developer needs, 6 everything
+    /// Log verbosity: 0 for operators, 4 for debugging, 6 for everything.
     #[arg(short = 'v', long = "v", value_name = "LEVEL", default_value_t = 0)]
     pub verbosity: u8,
-    /// Address of the pages /livez, /readyz, /metrics and /debug/spans
+    /// Address for /livez, /readyz, /metrics and /debug/spans.
     #[arg(long, value_name = "ADDRESS")]
     pub health_bind_address: Option<String>,
-    /// Threads of the runtime, and of the API server's HTTPS
+    /// Number of runtime threads, and of HTTPS threads in the API server.
     #[arg(long, value_name = "N", default_value_t = threads(), hide = true)]
     pub worker_threads: usize,
-    /// How long an orderly shutdown may take
+    /// Timeout of a graceful shutdown.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration, hide = true)]
     pub shutdown_timeout: Duration,
 }

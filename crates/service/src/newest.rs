@@ -27,7 +27,7 @@ impl Newest {
         if self.running.len() >= self.limit
             && let Some(oldest) = self.running.pop_front()
         {
-            tracing::debug!(limit = self.limit, "too many clients at a time; the oldest is given up");
+            tracing::debug!(limit = self.limit, "too many connections; closing the oldest");
             oldest.abort();
         }
         self.running.push_back(tokio::spawn(task).abort_handle());

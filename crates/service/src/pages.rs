@@ -181,7 +181,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, mut v
         };
         let stream = tokio::time::timeout(PATIENCE, TlsAcceptor::from(config).accept(stream))
             .await
-            .map_err(|_| "no TLS handshake in time".to_owned())?
+            .map_err(|_| "TLS handshake timed out".to_owned())?
             .map_err(|error| error.to_string())?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         visit.known = guard.is_some() || !chain.is_empty();
@@ -189,7 +189,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, mut v
         http(stream, visit).await
     };
     if let Err(error) = served.await {
-        tracing::debug!(%peer, error, "connection to the pages failed");
+        tracing::debug!(%peer, error, "health or metrics connection failed");
     }
 }
 

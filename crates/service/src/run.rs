@@ -94,7 +94,7 @@ impl Harness {
         };
         log_panics();
         if let Err(error) = crate::limits::open_files() {
-            tracing::warn!(%error, "the limit of open files stays as it was");
+            tracing::warn!(%error, "failed to raise the open file limit");
         }
         let context = Context::new(self.name, self.args);
         let now = match watch_signals(&context) {
@@ -131,14 +131,14 @@ async fn supervise(
             tracing::error!("{} failed: {error:#}", context.name);
             code = ExitCode::FAILURE;
         },
-        () = deadline => tracing::warn!("{} did not end within {limit:?}", context.name),
+        () = deadline => tracing::warn!("{} did not exit within {limit:?}", context.name),
     }
     context.shutdown.cancel();
     if !now.is_cancelled() {
         let spent = asked.get().map_or(Duration::ZERO, |asked| asked.elapsed());
         let left = limit.saturating_sub(spent).max(Duration::from_secs(1));
         for name in context.tasks.finish(left).await {
-            tracing::warn!(task = name, "task did not end in time");
+            tracing::warn!(task = name, "task did not finish in time");
         }
     }
     if let Some(failure) = context.tasks.failure() {

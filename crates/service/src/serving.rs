@@ -19,18 +19,19 @@ const ALPN: &[&str] = &["http/1.1"];
 /// Where the pages are and who may see them: upstream's flags.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServingArgs {
-    /// Address of the pages; by default all with a certificate, and 127.0.0.1 without
+    /// Address for the health and metrics endpoints. Defaults to all interfaces with a certificate, and to 127.0.0.1
+    /// without.
     #[arg(long, value_name = "IP")]
     pub bind_address: Option<IpAddr>,
-    /// Certificate of the pages; without it they are served in the clear and to this machine only, or with one that nobody
-    /// knows where the API server is asked about callers
+    /// Serving certificate of the health and metrics endpoints. Without it they use plain HTTP on loopback, or a
+    /// self-signed certificate if authentication is delegated.
     #[arg(long, value_name = "FILE", requires = "tls_private_key_file")]
     pub tls_cert_file: Option<PathBuf>,
-    /// Its key
+    /// Private key of --tls-cert-file.
     #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
     pub tls_private_key_file: Option<PathBuf>,
-    /// Metrics and spans are for clients with a certificate of this authority; without it, for nobody over HTTPS. Where the
-    /// API server is asked about callers, it says what these clients may
+    /// CA of the client certificates that may read metrics and spans over HTTPS. With delegated authorization, the API
+    /// server decides what those clients may read.
     #[arg(long, value_name = "FILE")]
     pub client_ca_file: Option<PathBuf>,
     /// Whom to ask about callers.

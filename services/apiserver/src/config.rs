@@ -34,31 +34,31 @@ const LONGEST_TOKEN: Duration = Duration::from_secs(1 << 32);
 #[derive(Debug, Clone, Parser)]
 #[command(name = "trireme-apiserver", version, about = "Kubernetes API server")]
 pub struct Config {
-    /// Where the store's members serve clients, separated by commas.
+    /// Comma-separated client URLs of the store members.
     #[arg(long, value_delimiter = ',', default_value = "http://127.0.0.1:2379")]
     pub(crate) etcd_servers: Vec<String>,
-    /// CA of the store.
+    /// CA bundle for verifying the store.
     #[arg(long)]
     pub(crate) etcd_cafile: Option<PathBuf>,
-    /// Our certificate for the store.
+    /// Client certificate for the store.
     #[arg(long)]
     pub(crate) etcd_certfile: Option<PathBuf>,
-    /// Its key.
+    /// Private key of --etcd-certfile.
     #[arg(long)]
     pub(crate) etcd_keyfile: Option<PathBuf>,
-    /// What all keys in the store begin with.
+    /// Prefix of all keys in the store.
     #[arg(long, default_value = "/registry")]
     pub(crate) etcd_prefix: String,
-    /// How many objects of a collection are deleted at a time.
+    /// Number of objects of a collection that are deleted concurrently.
     #[arg(long, default_value_t = 1)]
     pub(crate) delete_collection_workers: usize,
-    /// How often old revisions are compacted; 0 switches it off.
+    /// Interval between compactions of old revisions; 0 disables compaction.
     #[arg(long, default_value = "5m", value_parser = parse_duration)]
     pub(crate) etcd_compaction_interval: Duration,
-    /// How long the store may take to answer before this server is not well.
+    /// Timeout of the store's liveness check.
     #[arg(long, default_value = "2s", value_parser = parse_duration)]
     pub(crate) etcd_healthcheck_timeout: Duration,
-    /// How long the store may take to answer before this server is not ready.
+    /// Timeout of the store's readiness check.
     #[arg(long, default_value = "2s", value_parser = parse_duration)]
     pub(crate) etcd_readycheck_timeout: Duration,
 
@@ -68,22 +68,22 @@ pub struct Config {
     /// The port to serve HTTPS on.
     #[arg(long, default_value_t = 6443)]
     pub(crate) secure_port: u16,
-    /// The address under which other members of the cluster reach this server.
+    /// The address at which other members of the cluster reach this server.
     #[arg(long)]
     pub(crate) advertise_address: Option<IpAddr>,
-    /// Whether this server keeps itself in the endpoints of the kubernetes Service.
+    /// Whether this server maintains its entry in the endpoints of the kubernetes Service.
     #[arg(long, value_enum, default_value_t = EndpointReconciler::Lease)]
     pub(crate) endpoint_reconciler_type: EndpointReconciler,
     /// The serving certificate.
     #[arg(long)]
     pub(crate) tls_cert_file: Option<PathBuf>,
-    /// Its key.
+    /// Private key of --tls-cert-file.
     #[arg(long)]
     pub(crate) tls_private_key_file: Option<PathBuf>,
-    /// The CA whose client certificates are identities.
+    /// CA bundle for authenticating client certificates.
     #[arg(long)]
     pub(crate) client_ca_file: Option<PathBuf>,
-    /// The port of the gRPC door; 0 lets the system choose.
+    /// The port of the gRPC listener; 0 picks a free one.
     #[arg(long, default_value_t = 6444)]
     pub(crate) resources_port: u16,
     /// How clients are met.
@@ -96,134 +96,134 @@ pub struct Config {
     /// A CSV file of bearer tokens: token,user,uid,"group,group".
     #[arg(long)]
     pub(crate) token_auth_file: Option<PathBuf>,
-    /// Whether callers without credentials are system:anonymous; they are when it is absent.
+    /// Treat requests without credentials as system:anonymous. Enabled by default.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) anonymous_auth: Option<bool>,
     /// Who else says whose a token is.
     #[command(flatten)]
     pub(crate) tokens: TokenArgs,
-    /// Keys that service account tokens are verified with.
+    /// Public keys for verifying service account tokens.
     #[arg(long)]
     pub(crate) service_account_key_file: Vec<PathBuf>,
-    /// The key that service account tokens are signed with.
+    /// Private key for signing service account tokens.
     #[arg(long)]
     pub(crate) service_account_signing_key_file: Option<PathBuf>,
-    /// The issuer of service account tokens; the first signs.
+    /// Accepted issuers of service account tokens. New tokens name the first.
     #[arg(long, value_delimiter = ',', default_value = "https://kubernetes.default.svc.cluster.local")]
     pub(crate) service_account_issuer: Vec<String>,
-    /// Where the token keys are published; the issuer's own place when absent.
+    /// The JWKS URI to publish. Defaults to the issuer's own.
     #[arg(long)]
     pub(crate) service_account_jwks_uri: Option<String>,
-    /// The longest life of a service account token; 0 is no limit.
+    /// Maximum lifetime of a service account token; 0 means no limit.
     #[arg(long, default_value = "0s", value_parser = parse_duration)]
     pub(crate) service_account_max_token_expiration: Duration,
-    /// Whether tokens of pods live longer than asked for, until old clients re-read them.
+    /// Extend the lifetime of Pods' tokens, for clients that do not reload them.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) service_account_extend_token_expiration: bool,
-    /// The audiences of the API server; the issuers when absent.
+    /// Token audiences that identify the API server. Defaults to the issuers.
     #[arg(long, value_delimiter = ',')]
     pub(crate) api_audiences: Vec<String>,
     /// Who is asked whether a request is allowed.
     #[command(flatten)]
     pub(crate) authorization: AuthorizationArgs,
 
-    /// The CA of front proxies.
+    /// CA bundle for verifying front proxies.
     #[arg(long)]
     pub(crate) requestheader_client_ca_file: Option<PathBuf>,
-    /// The common names that front proxies may have; any when empty.
+    /// Allowed common names of front proxy certificates. Empty allows any.
     #[arg(long, value_delimiter = ',')]
     pub(crate) requestheader_allowed_names: Vec<String>,
-    /// Headers with the user's name.
+    /// Request headers that carry the user name.
     #[arg(long, value_delimiter = ',')]
     pub(crate) requestheader_username_headers: Vec<String>,
-    /// Headers with the user's uid.
+    /// Request headers that carry the user's UID.
     #[arg(long, value_delimiter = ',')]
     pub(crate) requestheader_uid_headers: Vec<String>,
-    /// Headers with the user's groups.
+    /// Request headers that carry the user's groups.
     #[arg(long, value_delimiter = ',')]
     pub(crate) requestheader_group_headers: Vec<String>,
-    /// What the names of headers with more about the user begin with.
+    /// Prefixes of request headers that carry extra user attributes.
     #[arg(long, value_delimiter = ',')]
     pub(crate) requestheader_extra_headers_prefix: Vec<String>,
-    /// Our certificate towards aggregated API servers.
+    /// Client certificate for aggregated API servers.
     #[arg(long)]
     pub(crate) proxy_client_cert_file: Option<PathBuf>,
-    /// Its key.
+    /// Private key of --proxy-client-cert-file.
     #[arg(long)]
     pub(crate) proxy_client_key_file: Option<PathBuf>,
-    /// Whether redirections by aggregated API servers are kept from clients.
+    /// Do not forward redirects from aggregated API servers to clients.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) aggregator_reject_forwarding_redirect: bool,
 
-    /// Addresses of Services, one or two ranges.
+    /// One or two CIDR ranges for Services' cluster IPs.
     #[arg(long, value_delimiter = ',', default_value = "10.96.0.0/16")]
     pub(crate) service_cluster_ip_range: Vec<String>,
-    /// Ports that Services may have on nodes.
+    /// Port range for NodePort Services.
     #[arg(long, default_value = "30000-32767")]
     pub(crate) service_node_port_range: String,
 
-    /// Our certificate towards kubelets.
+    /// Client certificate for kubelets.
     #[arg(long)]
     pub(crate) kubelet_client_certificate: Option<PathBuf>,
-    /// Its key.
+    /// Private key of --kubelet-client-certificate.
     #[arg(long)]
     pub(crate) kubelet_client_key: Option<PathBuf>,
     /// The CA of the kubelets' serving certificates.
     #[arg(long)]
     pub(crate) kubelet_certificate_authority: Option<PathBuf>,
-    /// Which of a node's addresses is dialled, best first.
+    /// Node address types for connecting to kubelets, in order of preference.
     #[arg(long, value_delimiter = ',', default_value = "Hostname,InternalDNS,InternalIP,ExternalDNS,ExternalIP")]
     pub(crate) kubelet_preferred_address_types: Vec<String>,
-    /// The port of kubelets whose nodes name none.
+    /// The kubelet port of nodes that report none.
     #[arg(long, default_value_t = 10250)]
     pub(crate) kubelet_port: u16,
-    /// How long a kubelet may take to answer.
+    /// Timeout of requests to kubelets.
     #[arg(long, default_value = "5s", value_parser = parse_duration)]
     pub(crate) kubelet_timeout: Duration,
 
-    /// Which resources are encrypted in the store, and how (an EncryptionConfiguration).
+    /// EncryptionConfiguration file: which resources are encrypted at rest, and how.
     #[arg(long)]
     pub(crate) encryption_provider_config: Option<PathBuf>,
-    /// Admission plugins beside the default ones.
+    /// Admission plugins to enable in addition to the defaults.
     #[arg(long, value_delimiter = ',')]
     pub(crate) enable_admission_plugins: Vec<String>,
-    /// Default admission plugins that are left out.
+    /// Default admission plugins to disable.
     #[arg(long, value_delimiter = ',')]
     pub(crate) disable_admission_plugins: Vec<String>,
-    /// What admission plugins are told (an AdmissionConfiguration).
+    /// AdmissionConfiguration file with the plugins' settings.
     #[arg(long)]
     pub(crate) admission_control_config_file: Option<PathBuf>,
-    /// How many seconds Pods stay on a node that is not ready, if they don't say.
+    /// Default time, in seconds, for which Pods tolerate a node that is not ready.
     #[arg(long, default_value_t = 300)]
     pub(crate) default_not_ready_toleration_seconds: i64,
-    /// How many seconds Pods stay on a node that is unreachable, if they don't say.
+    /// Default time, in seconds, for which Pods tolerate an unreachable node.
     #[arg(long, default_value_t = 300)]
     pub(crate) default_unreachable_toleration_seconds: i64,
     /// Whether privileged containers are allowed.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) allow_privileged: bool,
-    /// Whether bootstrap tokens (Secrets in `kube-system`) say who asks.
+    /// Authenticate with bootstrap tokens, which are Secrets in `kube-system`.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) enable_bootstrap_token_auth: bool,
-    /// How long Events are kept.
+    /// Retention period of Events.
     #[arg(long, default_value = "1h", value_parser = parse_duration)]
     pub(crate) event_ttl: Duration,
-    /// For how many seconds Events share a lease of the store.
+    /// Time, in seconds, for which new Events reuse one store lease.
     #[arg(long, default_value_t = 60)]
     pub(crate) lease_reuse_duration_seconds: u64,
-    /// How long a request may take that does not say.
+    /// Default timeout of a request.
     #[arg(long, default_value = "1m", value_parser = parse_duration)]
     pub(crate) request_timeout: Duration,
-    /// The shortest time after which a watch is ended; each gets up to twice this.
+    /// Minimum timeout of a watch. Each watch gets a random one of up to twice this.
     #[arg(long, default_value_t = 1800)]
     pub(crate) min_request_timeout: u64,
-    /// Whether requests wait for their turn by priority and fairness; without, those that are too many are refused.
+    /// Queue requests by API Priority and Fairness. If false, requests above the limits are rejected.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) enable_priority_and_fairness: bool,
-    /// How many reading requests are served at once; with priority and fairness a part of the sum that all share.
+    /// Maximum number of concurrent read requests. With priority and fairness, it is added to the shared total.
     #[arg(long, default_value_t = 400)]
     pub(crate) max_requests_inflight: usize,
-    /// How many writing requests are served at once; with priority and fairness a part of the sum that all share.
+    /// Maximum number of concurrent write requests. With priority and fairness, it is added to the shared total.
     #[arg(long, default_value_t = 200)]
     pub(crate) max_mutating_requests_inflight: usize,
 
@@ -233,7 +233,7 @@ pub struct Config {
     /// How the bus is reached.
     #[command(flatten)]
     pub(crate) bus: BusArgs,
-    /// How old a cause may be that a reaction still joins.
+    /// Maximum age of a write whose trace a reaction still joins.
     #[arg(long, default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
 

@@ -32,10 +32,10 @@ impl Lasting {
         process.tasks.spawn("shutdown delay", OnPanic::Shutdown, async move {
             let last = async {
                 asked.cancelled().await;
-                tracing::info!("the server goes on for {delay:?}");
+                tracing::info!("delaying shutdown for {delay:?}");
                 sleep(delay).await;
                 if refuses && timeout(patience, leaving.begin()).await.is_err() {
-                    tracing::warn!("some requests did not end in time");
+                    tracing::warn!("some requests did not finish in time");
                 }
             };
             tokio::select! {
@@ -53,7 +53,7 @@ impl Lasting {
         let Context { shutdown, tasks, .. } = self.service;
         shutdown.cancel();
         for name in tasks.finish(LAST_TASKS).await {
-            tracing::warn!(task = name, "task did not end in time");
+            tracing::warn!(task = name, "task did not finish in time");
         }
         tasks.failure().map_or(Ok(()), |failure| Err(anyhow::anyhow!(failure)))
     }

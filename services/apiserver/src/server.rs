@@ -128,13 +128,13 @@ async fn serve(
     let spoken: &[&str] = if config.doors.disable_http2_serving { &["http/1.1"] } else { tls::ALPN_HTTP };
     let (https, around) = (handshake.server(spoken)?, Around::new(&config.doors, leaving));
     let door = rest::Door::open(engine.clone(), connect, listener, &https, around, config.common.worker_threads)?;
-    tracing::info!(https = %door.address, resources = %grpc.address, "the API server listens");
+    tracing::info!(https = %door.address, resources = %grpc.address, "the API server is listening");
     let shutdown = service.shutdown.clone();
     let kept = doors.clone();
     tasks.spawn("resources", OnPanic::Shutdown, async move {
         let _kept = kept;
         if let Err(error) = grpc.run(shutdown).await {
-            tracing::error!(%error, "the gRPC door failed");
+            tracing::error!(%error, "the gRPC listener failed");
         }
     });
     let handle = door.handle.clone();

@@ -20,38 +20,39 @@ pub struct Args {
     pub(crate) common: CommonArgs,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
-    /// Name of this machine, which no other instance may have
+    /// Name of this instance, which must be unique.
     #[arg(long, value_name = "NAME")]
     pub(crate) hostname_override: Option<String>,
-    /// Address to answer at, over UDP and TCP
+    /// Address to listen on, for UDP and TCP.
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED))]
     pub(crate) bind_address: IpAddr,
-    /// Port to answer at
+    /// Port to listen on.
     #[arg(long, value_name = "PORT", default_value_t = 53)]
     pub(crate) port: u16,
-    /// Address under which Pods reach this instance; by default --bind-address, else where this machine's way out begins
+    /// Address at which Pods reach this instance. Defaults to --bind-address, else to that of the default route's
+    /// interface.
     #[arg(long, value_name = "IP")]
     pub(crate) advertise_address: Option<IpAddr>,
-    /// Make the Service kube-system/kube-dns if there is none, and be an endpoint of it. A Service with a selector finds its
-    /// endpoints by itself and is left alone
+    /// Create the Service kube-system/kube-dns if it is missing, and register as an endpoint. A Service with a selector is
+    /// left unchanged.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) register: bool,
-    /// Cluster IP of the Service kube-system/kube-dns: where Pods ask
+    /// Cluster IP of the Service kube-system/kube-dns, which Pods query.
     #[arg(long, value_name = "IP", default_value = "10.96.0.10")]
     pub(crate) cluster_dns: IpAddr,
-    /// Domain of the cluster
+    /// The cluster's DNS domain.
     #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
     pub(crate) cluster_domain: String,
-    /// File that names the resolvers for all other names
+    /// File that lists the upstream resolvers.
     #[arg(long, value_name = "FILE", default_value = "/etc/resolv.conf")]
     pub(crate) resolv_conf: PathBuf,
-    /// Resolvers for all other names, by comma, instead of those in --resolv-conf
+    /// Comma-separated upstream resolvers; overrides --resolv-conf.
     #[arg(long, value_name = "IP[:PORT]", value_delimiter = ',', value_parser = upstream)]
     pub(crate) upstream: Vec<SocketAddr>,
-    /// For how many seconds answers may be kept
+    /// TTL of records, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=3600))]
     pub(crate) ttl: u32,
-    /// Whether Pods have names by their address (10-244-0-7.NAMESPACE.pod.DOMAIN)
+    /// Serve records for Pod addresses, such as 10-244-0-7.NAMESPACE.pod.DOMAIN.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) pod_names: PodNames,
 }

@@ -105,8 +105,8 @@ impl Forwarder {
             false => build(&servers).map_err(|error| error.to_string()),
         };
         match &resolver {
-            Ok(_) => tracing::info!(count = servers.len(), "other names are asked at other resolvers"),
-            Err(error) => tracing::warn!(error, "no names but the cluster's are resolved"),
+            Ok(_) => tracing::info!(count = servers.len(), "using upstream resolvers"),
+            Err(error) => tracing::warn!(error, "no upstream resolvers; only cluster names resolve"),
         }
         self.resolver.store(resolver.ok().map(Arc::new));
     }
@@ -133,7 +133,7 @@ impl Forwarder {
             },
             Err(NetError::Dns(DnsError::ResponseCode(code))) => Told::failed(code),
             Err(error) => {
-                tracing::debug!(%error, "no answer from other resolvers");
+                tracing::debug!(%error, "upstream resolvers did not respond");
                 Told::failed(ResponseCode::ServFail)
             }
         }

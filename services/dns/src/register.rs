@@ -79,12 +79,12 @@ impl Registrar {
                 }
                 // What was written stays written: this instance answers, unless nobody asks there.
                 Err(error) if registered.get() && !matches!(error, Error::Elsewhere { .. }) => {
-                    tracing::debug!(%error, "the endpoints can't be looked after")
+                    tracing::debug!(%error, "failed to reconcile the DNS endpoints")
                 }
                 Err(error) => {
                     let error = error.to_string();
                     if error != told {
-                        tracing::warn!(error, "Pods can't find this instance");
+                        tracing::warn!(error, "failed to register this instance as an endpoint");
                     }
                     registered.fail(error.clone());
                     told = error;
@@ -135,7 +135,7 @@ impl Registrar {
             if host == self.place.host {
                 continue;
             }
-            tracing::info!(host, "another instance is silent, it is no endpoint any more");
+            tracing::info!(host, "removed the endpoint of an instance whose lease expired");
             unless_gone(self.slices.delete(&slice_name(&host), &DeleteParams::default()).await)?;
             // Last, so that the slice is found again if this ends in between; not if the instance woke up by now.
             let as_read = Preconditions {

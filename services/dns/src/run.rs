@@ -53,7 +53,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let stay = async {
         informers.synced().await;
         synced.pass();
-        tracing::info!("the cluster's names are known");
+        tracing::info!("cluster records have synced");
         match &mut registrar {
             Some((registrar, registered)) => registrar.keep(registered).await,
             None => std::future::pending().await,
@@ -67,8 +67,8 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         match timeout(LEAVING, registrar.leave()).await {
             Ok(Ok(())) => sleep(FAREWELL).await,
             // Without an API server no rules would follow.
-            Ok(Err(error)) => tracing::debug!(%error, "still an endpoint"),
-            Err(_) => tracing::debug!("still an endpoint: the API server does not answer"),
+            Ok(Err(error)) => tracing::debug!(%error, "failed to remove this instance's endpoint"),
+            Err(_) => tracing::debug!("timed out removing this instance's endpoint"),
         }
     }
     let _ = timeout(LEAVING, server.shutdown_gracefully()).await;

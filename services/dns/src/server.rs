@@ -178,7 +178,7 @@ impl RequestHandler for Names {
             &reply.additional,
         );
         client.send_response(response).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, client = %request.src(), "the answer can't be sent");
+            tracing::debug!(%error, client = %request.src(), "failed to send a response");
             Header { metadata, counts: HeaderCounts::default() }.into()
         })
     }

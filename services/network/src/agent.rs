@@ -57,7 +57,7 @@ impl Agent {
             return Ok(true);
         }
         for (node, why) in &plan.refused {
-            tracing::warn!(node, "this node gets no route: {why}");
+            tracing::warn!(node, "skipping the route to a node: {why}");
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);

@@ -57,7 +57,9 @@ pub async fn cleanup(settings: &Settings, places: &Places) -> Result<(), Error> 
     match others().await {
         // Agents that share a network namespace cannot tell apart their routes and rules of iptables: the last one's
         // cleanup removes them, and those that lead over an interface go with it.
-        Ok(others) if !others.is_empty() => tracing::info!(?others, "routes stay for the other networks here"),
+        Ok(others) if !others.is_empty() => {
+            tracing::info!(?others, "keeping routes that other networks on this host use")
+        }
         Ok(_) => {
             note(system::set_routes(&BTreeMap::new()).await.map(drop));
             note(refuse_forwarded().await);

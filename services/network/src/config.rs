@@ -24,37 +24,37 @@ pub struct Args {
     pub(crate) common: CommonArgs,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
-    /// Name of this node
+    /// Name of this node.
     #[arg(long, value_name = "NAME")]
     pub(crate) hostname_override: Option<String>,
-    /// Where the container runtime looks for network configurations
+    /// Directory in which the container runtime reads CNI configurations.
     #[arg(long, value_name = "DIR", default_value = "/etc/cni/net.d")]
     pub(crate) cni_conf_dir: PathBuf,
-    /// Where the CNI plugins are
+    /// Directory of the CNI plugins.
     #[arg(long, value_name = "DIR", default_value = "/usr/lib/cni")]
     pub(crate) cni_bin_dir: PathBuf,
-    /// Where the addresses given to Pods are kept
+    /// Directory that records the addresses allocated to Pods.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/cni/networks")]
     pub(crate) ipam_dir: PathBuf,
-    /// Name of the bridge that Pods are connected to; by default trireme, or trireme-INSTANCE
+    /// Name of the Pods' bridge. Defaults to trireme, or trireme-INSTANCE.
     #[arg(long, value_name = "NAME")]
     pub(crate) bridge: Option<String>,
-    /// Tells apart the agents that share a machine: part of the names of the network, the bridge and the rules
+    /// Distinguishes agents on one machine; it becomes part of the network, bridge and rule names.
     #[arg(long, value_name = "ID", default_value = "")]
     pub(crate) instance: String,
-    /// Range of all pods' addresses: traffic from a Pod to anything else is masqueraded. By default, the nodes' ranges
+    /// CIDR of all Pods; traffic from a Pod to any other address is masqueraded. Defaults to the nodes' Pod CIDRs.
     #[arg(long, value_name = "CIDR")]
     pub(crate) cluster_cidr: Option<String>,
-    /// Largest packet of a Pod; by default, as of the interface that has the node's address
+    /// MTU of Pods. Defaults to that of the interface with the node's address.
     #[arg(long, value_name = "BYTES")]
     pub(crate) mtu: Option<u32>,
-    /// How often everything is compared with what it should be
+    /// Interval between full reconciliations.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) sync_period: Duration,
-    /// How old the cause of a change may be for the change to belong to its trace
+    /// Maximum age of a write whose trace a reaction still joins.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
-    /// Remove the network, and what its Pods left of it, and end
+    /// Remove the network and its Pods' leftovers, and exit.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) cleanup: bool,
 }

@@ -38,7 +38,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let ready = context.health.flag("pod-network", Scope::Ready);
     context.serve_pages(PAGES, None).await?;
 
-    tracing::info!(node = settings.node_name, network = settings.name, "waiting for this node's range of addresses");
+    tracing::info!(node = settings.node_name, network = settings.name, "waiting for this node's Pod CIDR");
     let agent = Agent::new(settings, args.cni_conf_dir.clone(), args.mtu, nodes.store(), args.trace_window);
     let events = nodes.subscribe();
     let shutdown = context.shutdown.clone();
@@ -82,7 +82,7 @@ async fn follow(
             }
             Ok(false) => ready.fail("this node has no range of addresses yet"),
             Err(error) => {
-                tracing::error!(%error, "the pod network is not as it should be");
+                tracing::error!(%error, "failed to reconcile the Pod network");
                 ready.fail(error.to_string());
                 tick.reset_after(RETRY);
             }

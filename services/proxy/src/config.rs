@@ -24,44 +24,44 @@ pub struct Args {
     pub(crate) common: CommonArgs,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
-    /// Name of this node
+    /// Name of this node.
     #[arg(long, value_name = "NAME")]
     pub(crate) hostname_override: Option<String>,
-    /// How Services are made: nftables; or iptables, which is the same here but for where node ports are by default
+    /// nftables or iptables. Both program nftables and differ only in the default of --nodeport-addresses.
     #[arg(long, value_name = "MODE", default_value = "nftables")]
     pub(crate) proxy_mode: String,
-    /// Ranges of the pods' addresses, by comma: traffic to a cluster IP from outside of them is masqueraded
+    /// Comma-separated Pod CIDRs. Traffic to a cluster IP from any other address is masqueraded.
     #[arg(long, value_name = "CIDRS", value_delimiter = ',')]
     pub(crate) cluster_cidr: Vec<String>,
     /// Addresses of this node that serve node ports: CIDRs by comma, "primary" for the Node's own addresses, or "all"
     /// [default: primary; with --proxy-mode=iptables all]
     #[arg(long, value_name = "CIDRS", value_delimiter = ',')]
     pub(crate) nodeport_addresses: Vec<String>,
-    /// Bit of the packet mark that asks for masquerading
+    /// Bit of the packet mark that requests masquerading.
     #[arg(long, value_name = "BIT", default_value_t = 14)]
     pub(crate) nftables_masquerade_bit: u8,
-    /// Masquerade all traffic to cluster IPs
+    /// Masquerade all traffic to cluster IPs.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) masquerade_all: bool,
-    /// Shortest time between two changes of the rules
+    /// Minimum interval between updates of the rules.
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = parse_duration)]
     pub(crate) nftables_min_sync_period: Duration,
-    /// How often the rules are compared with what they should be
+    /// Interval between full reconciliations of the rules.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) nftables_sync_period: Duration,
-    /// Address of the health page
+    /// Address of the /healthz endpoint.
     #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:10256")]
     pub(crate) healthz_bind_address: String,
-    /// The table's name is kube-proxy, or kube-proxy-SUFFIX: instances that share a network namespace differ in it
+    /// Name the table kube-proxy-SUFFIX, for instances that share a network namespace.
     #[arg(long, value_name = "SUFFIX", default_value = "")]
     pub(crate) table_suffix: String,
-    /// How old the cause of a change may be for the change to belong to its trace
+    /// Maximum age of a write whose trace a reaction still joins.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
-    /// Remove the rules and end
+    /// Remove the rules and exit.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) cleanup: bool,
-    /// Fields of the configuration file that ask for something that is not done here
+    /// Fields of the configuration file that are not supported.
     #[arg(skip)]
     pub(crate) unread: Vec<String>,
 }

@@ -80,7 +80,7 @@ pub async fn clean(services: &UdpServices) -> Result<usize, Error> {
         // One that has ended meanwhile is no error.
         let delete = ["-D", "-p", "udp", "-s", &source, "-d", &destination, "--sport", &sport, "--dport", &dport];
         if let Err(error) = run(&delete).await {
-            tracing::debug!(%error, ?flow, "stale entry not removed");
+            tracing::debug!(%error, ?flow, "failed to remove a stale conntrack entry");
         }
     }
     Ok(stale.len())

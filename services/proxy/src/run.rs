@@ -31,7 +31,7 @@ const PEACE: Duration = Duration::from_secs(1);
 pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let options = args.options()?;
     if !args.unread.is_empty() {
-        tracing::warn!(fields = args.unread.join(", "), "these fields of the configuration have no effect here");
+        tracing::warn!(fields = args.unread.join(", "), "ignoring unsupported configuration fields");
     }
     nft::probe().await?;
     if args.cleanup {
@@ -223,12 +223,12 @@ async fn follow(
                 }
                 Err(error) => {
                     let pause = keeper.next_pause();
-                    tracing::error!(%error, ?pause, "rules can't be written");
+                    tracing::error!(%error, ?pause, "failed to write rules");
                     due = Some(Instant::now() + pause);
                 }
             },
             () = watch.foreign() => {
-                tracing::warn!("someone else changed our rules; they are written anew");
+                tracing::warn!("another program changed the rules; rewriting them");
                 metrics::counter!("trireme_proxy_foreign_changes_total").increment(1);
                 keeper.distrust();
                 progress.queued();
@@ -236,7 +236,7 @@ async fn follow(
                 due.get_or_insert(earliest(rhythm.shortest.max(PEACE)));
             }
             _ = verify.tick(), if due.is_none() => if !keeper.verify().await {
-                tracing::warn!("the rules are not as they were written; they are written anew");
+                tracing::warn!("the rules have drifted; rewriting them");
                 keeper.distrust();
                 due = Some(Instant::now());
             },
@@ -279,7 +279,7 @@ impl Watch {
                     }
                     Err(error) => {
                         // The periodic comparison goes on.
-                        tracing::warn!(%error, "changes by others are seen late");
+                        tracing::warn!(%error, "cannot monitor nftables; external changes are noticed only at the next resync");
                         self.retry = Instant::now() + Duration::from_secs(60);
                     }
                 }

@@ -176,7 +176,7 @@ impl Keeper {
                 true
             }
             (Err(error), _) => {
-                tracing::debug!(%error, "the table can't be listed");
+                tracing::debug!(%error, "failed to list the table");
                 false
             }
         }
@@ -194,9 +194,9 @@ impl Keeper {
         }
         match conntrack::clean(&udp).await {
             Ok(0) => {}
-            Ok(removed) => tracing::info!(removed, "stale UDP entries removed from the connection table"),
+            Ok(removed) => tracing::info!(removed, "removed stale UDP conntrack entries"),
             // Packets of old flows go astray until the entries end by themselves; new ones are right.
-            Err(error) => tracing::warn!(%error, "the connection table is not cleaned"),
+            Err(error) => tracing::warn!(%error, "failed to clean up conntrack entries"),
         }
         self.udp = udp;
     }

@@ -16,76 +16,76 @@ use crate::raft::Member;
 #[derive(Debug, Clone, Parser)]
 #[command(name = "trireme-store", version)]
 pub struct Config {
-    /// This member's name
+    /// Name of this member.
     #[arg(long, default_value = "default")]
     pub name: String,
-    /// Data directory; <name>.store by default
+    /// Data directory. Defaults to NAME.store.
     #[arg(long)]
     pub data_dir: Option<PathBuf>,
-    /// Where clients are served
+    /// URLs to listen on for clients.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2379")]
     pub listen_client_urls: Vec<Url>,
-    /// Where clients reach this member; the listening addresses by default
+    /// Client URLs to advertise. Defaults to --listen-client-urls.
     #[arg(long, value_delimiter = ',')]
     pub advertise_client_urls: Vec<Url>,
-    /// Where other members are served
+    /// URLs to listen on for other members.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
     pub listen_peer_urls: Vec<Url>,
-    /// Where other members reach this one
+    /// URLs at which other members reach this one.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
     pub initial_advertise_peer_urls: Vec<Url>,
-    /// The members that a new cluster begins with: name=url, separated by commas
+    /// Members of a new cluster, as comma-separated name=url pairs.
     #[arg(long)]
     pub initial_cluster: Option<String>,
-    /// Tells clusters apart that begin with the same members
+    /// Distinguishes clusters that start with the same members.
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
-    /// Taken for compatibility; members are fixed
+    /// Ignored: the members of a cluster are fixed.
     #[arg(long, default_value = "new", value_parser = ["new", "existing"])]
     pub initial_cluster_state: String,
-    /// Certificate for clients
+    /// Serving certificate for clients.
     #[arg(long)]
     pub cert_file: Option<PathBuf>,
-    /// Its key
+    /// Private key of --cert-file.
     #[arg(long)]
     pub key_file: Option<PathBuf>,
-    /// Clients have to show a certificate of --trusted-ca-file
+    /// Require a client certificate signed by --trusted-ca-file.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     pub client_cert_auth: bool,
-    /// CA of clients' certificates
+    /// CA bundle for verifying clients.
     #[arg(long)]
     pub trusted_ca_file: Option<PathBuf>,
-    /// Certificate between members, for both sides
+    /// Serving and client certificate for connections between members.
     #[arg(long)]
     pub peer_cert_file: Option<PathBuf>,
-    /// Its key
+    /// Private key of --peer-cert-file.
     #[arg(long)]
     pub peer_key_file: Option<PathBuf>,
-    /// Members have to show a certificate of --peer-trusted-ca-file
+    /// Require a peer certificate signed by --peer-trusted-ca-file.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     pub peer_client_cert_auth: bool,
-    /// CA of members' certificates
+    /// CA bundle for verifying members.
     #[arg(long)]
     pub peer_trusted_ca_file: Option<PathBuf>,
-    /// Where /metrics, /livez and /readyz are served, without TLS
+    /// URLs for /metrics, /livez and /readyz, without TLS.
     #[arg(long, value_delimiter = ',')]
     pub listen_metrics_urls: Vec<Url>,
-    /// A snapshot is made after so many entries of the log at the latest, each of which holds the writes that waited together
+    /// Maximum number of log entries between snapshots. Each entry is one batch of writes.
     #[arg(long, default_value_t = SNAPSHOT_COUNT)]
     pub snapshot_count: usize,
-    /// etcd's feature gates, as Name=true: only InitialCorruptCheck, and what it asks for is always so
+    /// etcd's feature gates, as Name=true. Only InitialCorruptCheck is accepted, and that check always runs.
     #[arg(long, value_delimiter = ',', value_parser = parse_gate)]
     pub feature_gates: Vec<String>,
-    /// Milliseconds between signs of life of the leader
+    /// Interval between the leader's heartbeats, in milliseconds.
     #[arg(long, default_value_t = 100)]
     pub heartbeat_interval: u64,
-    /// Milliseconds after which a silent leader is replaced
+    /// Time without a heartbeat after which a new leader is elected, in milliseconds.
     #[arg(long, default_value_t = 1000)]
     pub election_timeout: u64,
-    /// Bytes of data from which on writes are refused; 0: 2 GiB
+    /// Data size in bytes at which writes are rejected; 0 means 2 GiB.
     #[arg(long, default_value_t = 0)]
     pub quota_backend_bytes: u64,
-    /// How often idle watches that asked for it are told how far they are
+    /// Interval between progress notifications on idle watches that requested them.
     #[arg(long, default_value = "10m", value_parser = args::parse_duration)]
     pub watch_progress_notify_interval: Duration,
     /// How the bus is reached

@@ -156,7 +156,7 @@ impl Lessor {
         match result {
             Ok(()) | Err(Error::LeaseNotFound) => {}
             Err(error) => {
-                tracing::warn!(lease = revoke.id, %error, "a lease ended but was not revoked; it is tried again");
+                tracing::warn!(lease = revoke.id, %error, "failed to revoke an expired lease; retrying");
                 if let Some(deadline) = self.deadlines.get_mut(&revoke.id).filter(|d| d.granted == revoke.granted) {
                     deadline.revoke_at = Some(Instant::now() + RETRY);
                 }

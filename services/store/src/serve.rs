@@ -24,7 +24,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
     if cluster.members.len() % 2 == 0 {
         tracing::warn!(
             members = cluster.members.len(),
-            "an even number of members survives no more deaths than one less"
+            "an even number of members tolerates no more failures than one member fewer"
         );
     }
     let data_dir = config.data_dir();

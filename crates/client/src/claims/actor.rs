@@ -142,7 +142,7 @@ impl<R: Records> Actor<R> {
                 self.act().await;
                 self.live().await;
             }
-            Err(error) => tracing::debug!(claims = self.group, %error, "no look at the claims"),
+            Err(error) => tracing::debug!(claims = self.group, %error, "failed to list shard leases"),
         }
         self.publish();
     }
@@ -163,7 +163,7 @@ impl<R: Records> Actor<R> {
         let senior = self.sight.senior(&self.identity, &self.sort, self.own > 0).cloned();
         if let Some(worker) = senior.as_ref().filter(|_| self.senior.is_none()) {
             let why = "it does not do the same (--controllers), or shares with nobody";
-            tracing::warn!(claims = self.group, %worker, why, "waiting until another worker is gone");
+            tracing::warn!(claims = self.group, %worker, why, "waiting for a worker with other controllers to exit");
         }
         self.senior = senior;
         self.senior.is_some()
@@ -176,7 +176,7 @@ impl<R: Records> Actor<R> {
         if self.own > 0
             && let Err(error) = within(self.interval(), self.records.bury(&self.identity, self.own)).await
         {
-            tracing::debug!(claims = self.group, %error, "the claims could not be given back");
+            tracing::debug!(claims = self.group, %error, "failed to release shard leases");
         }
         self.bury().await;
     }
@@ -186,7 +186,7 @@ impl<R: Records> Actor<R> {
     /// Says that it lives, if it is time to.
     async fn live(&mut self) {
         if let Err(error) = self.renew().await {
-            tracing::debug!(claims = self.group, %error, "no sign of life");
+            tracing::debug!(claims = self.group, %error, "failed to renew lease");
         }
     }
 
@@ -216,14 +216,14 @@ impl<R: Records> Actor<R> {
     /// Tells everybody here what is held: nothing while paused.
     fn publish(&mut self) {
         if self.is_paused() && !self.terms.is_empty() {
-            tracing::warn!(claims = self.group, "no sign of life could be given, pausing");
+            tracing::warn!(claims = self.group, "failed to renew lease; pausing reconciliation");
             self.cut_off_all();
         }
         if self.shared.state.borrow().is(self.shards, &self.terms) {
             return;
         }
         let held = self.terms.len();
-        tracing::info!(claims = self.group, shards = self.shards, held, "shards are held");
+        tracing::info!(claims = self.group, shards = self.shards, held, "holding shard leases");
         metrics::gauge!("trireme_claims_shards_held", "claims" => self.group.clone()).set(held as f64);
         self.shared.state.send_replace(Arc::new(Holdings::of(self.shards, self.terms.clone())));
     }
@@ -248,7 +248,7 @@ impl<R: Records> Actor<R> {
             sight = within(self.interval(), self.records.look()).await?;
             let failure = divided.err().filter(|_| sight.shards.is_none());
             if let Some(error) = failure.as_ref().filter(|_| !self.undivided) {
-                tracing::warn!(claims = self.group, %error, "the shards cannot be made, no work begins");
+                tracing::warn!(claims = self.group, %error, "failed to create shards; reconciliation cannot start");
             }
             self.undivided = failure.is_some();
         }
@@ -267,7 +267,12 @@ impl<R: Records> Actor<R> {
         if shards != self.shards {
             if !self.terms.is_empty() {
                 let before = self.shards;
-                tracing::warn!(claims = self.group, before, shards, "there are more or fewer shards, work begins anew");
+                tracing::warn!(
+                    claims = self.group,
+                    before,
+                    shards,
+                    "the number of shards changed; restarting reconciliation"
+                );
             }
             // They are over other keys: each record is written anew.
             self.cut_off_all();
@@ -282,7 +287,7 @@ impl<R: Records> Actor<R> {
         for shard in lost {
             self.terms.remove(&shard);
             self.moved("lost");
-            tracing::warn!(claims = self.group, shard, "the claim is lost, its work pauses");
+            tracing::warn!(claims = self.group, shard, "lost shard lease; pausing its reconciliation");
         }
         for (shard, claim) in &sight.claims {
             let is_new = !self.terms.contains_key(shard) && self.cut_off.get(shard) != Some(&claim.epoch);
@@ -317,7 +322,7 @@ impl<R: Records> Actor<R> {
         self.cut_off.remove(&shard);
         self.terms.insert(shard, Term::new(epoch));
         self.moved("gained");
-        tracing::debug!(claims = self.group, shard, epoch, "the claim is held");
+        tracing::debug!(claims = self.group, shard, epoch, "acquired shard lease");
     }
 
     fn moved(&self, how: &'static str) {
@@ -388,7 +393,7 @@ impl<R: Records> Actor<R> {
             let revision = self.sight.workers.get(&worker).map_or(0, |sign| sign.revision);
             match within(self.interval(), self.records.bury(&worker, revision)).await {
                 Ok(()) => {
-                    tracing::info!(claims = self.group, %worker, "the worker is silent, its claims are free");
+                    tracing::info!(claims = self.group, %worker, "a worker's lease expired; its shards are free");
                     let mut sight = Sight::clone(&self.sight);
                     // The numbers of its keys live on.
                     for shard in 0..self.shards {
@@ -400,7 +405,7 @@ impl<R: Records> Actor<R> {
                     sight.workers.remove(&worker);
                     self.show(sight);
                 }
-                Err(error) => tracing::debug!(claims = self.group, %worker, %error, "the worker is not gone"),
+                Err(error) => tracing::debug!(claims = self.group, %worker, %error, "the worker's lease was renewed"),
             }
         }
     }
@@ -433,9 +438,9 @@ impl<R: Records> Actor<R> {
                 Err(error) => {
                     let stuck = self.free.get(&shard).is_some_and(|since| since.elapsed() > self.duration);
                     if stuck && self.stuck.insert(shard) {
-                        tracing::warn!(claims = self.group, shard, %error, "the shard is free, but it cannot be taken");
+                        tracing::warn!(claims = self.group, shard, %error, "failed to acquire a free shard");
                     } else {
-                        tracing::debug!(claims = self.group, shard, %error, "somebody else was faster");
+                        tracing::debug!(claims = self.group, shard, %error, "another worker acquired the shard first");
                     }
                 }
             }
@@ -476,10 +481,10 @@ impl<R: Records> Actor<R> {
         match within(self.interval(), self.records.assign(&to)).await {
             Ok(_) => {
                 self.moved("given");
-                tracing::debug!(claims = self.group, shard, to = %to.to, "the claim was handed over");
+                tracing::debug!(claims = self.group, shard, to = %to.to, "handed over shard lease");
             }
             // The next look says whose it is.
-            Err(error) => tracing::debug!(claims = self.group, shard, %error, "the claim was not handed over"),
+            Err(error) => tracing::debug!(claims = self.group, shard, %error, "failed to hand over shard lease"),
         }
     }
 
@@ -490,12 +495,12 @@ impl<R: Records> Actor<R> {
         let limit = Duration::from_secs(1);
         let ended = join_all(self.terms.values().map(Term::ended));
         if tokio::time::timeout(limit, ended).await.is_err() {
-            tracing::debug!(claims = self.group, "work under a claim did not end in time");
+            tracing::debug!(claims = self.group, "timed out waiting for a shard's reconciliations to finish");
         }
         self.terms.clear();
         self.publish();
         if let Err(error) = within(limit, self.records.bury(&self.identity, 0)).await {
-            tracing::debug!(claims = self.group, %error, "the claims could not be given back");
+            tracing::debug!(claims = self.group, %error, "failed to release shard leases");
         }
     }
 }

@@ -82,18 +82,18 @@ impl Election {
                 Err(_) => Some(Error::disconnected("no answer in time")),
             };
             if let Some(error) = failure {
-                tracing::debug!(claim = self.name(), %error, "no round of the claim");
+                tracing::debug!(claim = self.name(), %error, "leader election round failed");
             }
             // Well before another may take over.
             if self.renewed.elapsed() > self.settings.duration * 2 / 3 {
-                self.lose("no sign of life could be given");
+                self.lose("failed to renew lease");
             }
             // Who waits for another to end looks often enough that one late answer does not make it count anew.
             next = began + if self.term.is_some() { interval } else { interval / 2 };
         }
         let limit = Duration::from_secs(2);
         if tokio::time::timeout(limit, self.give_back()).await.is_err() {
-            tracing::debug!(claim = self.name(), "the claim could not be given back in time");
+            tracing::debug!(claim = self.name(), "timed out releasing the leader lease");
         }
     }
 
@@ -177,7 +177,7 @@ impl Election {
         self.record = None;
         if self.term.take().is_some() {
             self.publish();
-            tracing::warn!(claim = self.name(), why, "the claim is lost, pausing");
+            tracing::warn!(claim = self.name(), why, "lost the leader lease; pausing");
         }
     }
 

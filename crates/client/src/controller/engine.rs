@@ -123,7 +123,7 @@ impl Engine {
         if is_first {
             tracing::info!(controller = shared.name, shards = count, workers = self.workers, "working");
         } else {
-            tracing::debug!(controller = shared.name, shards = count, "working in more shards");
+            tracing::debug!(controller = shared.name, shards = count, "reconciling more shards");
         }
         for shard in shards.iter().filter(|_| shared.patience.is_some()) {
             tasks.spawn(shared.clone().follow_up(*shard, shared.late(*shard)));
@@ -229,7 +229,7 @@ impl Shared {
             return;
         };
         if call.is_claim_lost() {
-            tracing::info!(controller, %key, %error, "the claim was lost while writing");
+            tracing::info!(controller, %key, %error, "lost shard lease during a write");
             if let Some(claim) = &self.claim {
                 claim.doubt();
             }
@@ -239,9 +239,9 @@ impl Shared {
             || call.is_namespace_terminating()
         {
             // Someone else was faster, or all of it is going away: look again.
-            tracing::debug!(controller, %key, %error, "the world changed meanwhile");
+            tracing::debug!(controller, %key, %error, "the object changed concurrently; retrying");
         } else if call.is_unanswered() {
-            tracing::info!(controller, %key, %error, "the outcome of a call is unknown");
+            tracing::info!(controller, %key, %error, "the outcome of a request is unknown");
             self.within_patience(join_all(self.sources.iter().map(|s| s.refreshed()))).await;
         } else {
             tracing::warn!(controller, %key, %error, "reconcile failed");

@@ -260,7 +260,7 @@ impl Tries {
         self.tried += 1;
         let (patience, wait) = (if error.status().is_some() { FAILING } else { AWAY }, self.wait.wait());
         if self.began.elapsed() + wait > patience {
-            tracing::info!(%error, reason, tried = self.tried, "an event was dropped");
+            tracing::info!(%error, reason, tried = self.tried, "dropped an event");
             dropped();
             return false;
         }
@@ -272,7 +272,7 @@ impl Tries {
 /// A namespace that goes away takes no events: that is no news.
 fn tell_refusal(error: &Error, reason: &str) {
     if !error.is_namespace_terminating() && !error.is_not_found() {
-        tracing::info!(%error, reason, "an event was refused");
+        tracing::info!(%error, reason, "the API server rejected an event");
     }
 }
 

@@ -418,11 +418,11 @@ async fn arrived(arrival: &mut Option<Arrival>) -> (Vec<Since>, Listed) {
 /// Says why nothing can be followed, if that is news. What is `fleeting` may be out of reach by now.
 fn tell(resource: &str, error: &Error, fleeting: bool) {
     match error.code() {
-        Some(410) => tracing::debug!(resource, "the watch stood too far back, listing again"),
-        Some(403) if fleeting => tracing::debug!(resource, %error, "out of reach"),
-        Some(_) => tracing::warn!(resource, %error, "cannot follow"),
+        Some(410) => tracing::debug!(resource, "the watch's revision was compacted; relisting"),
+        Some(403) if fleeting => tracing::debug!(resource, %error, "the API server is unreachable"),
+        Some(_) => tracing::warn!(resource, %error, "list or watch failed"),
         // Of a broken connection the transport tells once for all that use it.
-        None => tracing::debug!(resource, %error, "cannot follow"),
+        None => tracing::debug!(resource, %error, "list or watch failed"),
     }
 }
 

@@ -123,7 +123,7 @@ impl<K: Kept> Feed<K> {
             pending.events = differences(std::mem::take(&mut pending.events));
             // Not again before there is as much to gain: otherwise a subscriber of many objects pays for every event.
             pending.full = FULL.max(2 * pending.events.len());
-            tracing::debug!(before, after = pending.events.len(), "a subscriber is behind: differences are kept");
+            tracing::debug!(before, after = pending.events.len(), "a subscriber fell behind; coalescing its events");
             if let Some(missed) = &self.missed {
                 missed.notify_one();
             }

@@ -118,7 +118,7 @@ impl Owner {
                     backoff.reset();
                     match self.serve(events, &requests, commands).await {
                         Ended::Broken(error) => {
-                            tracing::info!(%error, watches = self.listeners.len(), "the watches broke, opening them again");
+                            tracing::info!(%error, watches = self.listeners.len(), "the watch stream failed; reconnecting");
                             self.fail_all(&error).await;
                         }
                         Ended::NobodyLeft => return,

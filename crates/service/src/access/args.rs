@@ -7,37 +7,37 @@ use clap::{ArgAction, Args};
 /// Whom a component asks who reads its pages, and who may. Without the kubeconfigs nobody is asked.
 #[derive(Clone, Debug, Default, Args)]
 pub struct DelegationArgs {
-    /// Kubeconfig for asking the API server whose a bearer token is, and whose client certificates count. With it or the next
-    /// one, who reads the pages needs the right to
+    /// Kubeconfig for delegating authentication to the API server. With this flag or --authorization-kubeconfig, callers
+    /// need permission to get the endpoint's path.
     #[arg(long, value_name = "FILE")]
     pub authentication_kubeconfig: Option<PathBuf>,
-    /// Kubeconfig for asking the API server who may read the pages; system:masters always may
+    /// Kubeconfig for delegating authorization to the API server. system:masters is always allowed.
     #[arg(long, value_name = "FILE")]
     pub authorization_kubeconfig: Option<PathBuf>,
-    /// Don't ask the API server whose client certificates count: flags say it, or nobody's do
+    /// Do not read the client and front proxy CAs from the cluster; use only those given by flags.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
         default_value_t = false, action = ArgAction::Set)]
     pub authentication_skip_lookup: bool,
-    /// Paths that everybody may read; with a * at its end one stands for all that begin so
+    /// Paths that need no authorization. A trailing * matches any suffix.
     #[arg(long, value_name = "PATH,…", value_delimiter = ',', default_value = "/healthz,/readyz,/livez",
         value_parser = parse_path)]
     pub authorization_always_allow_paths: Vec<String>,
-    /// Authority of front proxies, which name the user in headers; without it the API server says which
+    /// CA for verifying front proxies, which pass the user in headers. Read from the cluster by default.
     #[arg(long, value_name = "FILE")]
     pub requestheader_client_ca_file: Option<PathBuf>,
-    /// Common names that front proxies may have; any when empty
+    /// Allowed common names of front proxy certificates. Empty allows any.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub requestheader_allowed_names: Vec<String>,
-    /// Headers with the user's name
+    /// Request headers that carry the user name.
     #[arg(long, value_name = "HEADER,…", value_delimiter = ',', default_value = "x-remote-user")]
     pub requestheader_username_headers: Vec<String>,
-    /// Headers with the user's uid
+    /// Request headers that carry the user's UID.
     #[arg(long, value_name = "HEADER,…", value_delimiter = ',')]
     pub requestheader_uid_headers: Vec<String>,
-    /// Headers with the user's groups
+    /// Request headers that carry the user's groups.
     #[arg(long, value_name = "HEADER,…", value_delimiter = ',', default_value = "x-remote-group")]
     pub requestheader_group_headers: Vec<String>,
-    /// What the names of headers with more about the user begin with
+    /// Prefixes of request headers that carry extra user attributes.
     #[arg(long, value_name = "PREFIX,…", value_delimiter = ',', default_value = "x-remote-extra-")]
     pub requestheader_extra_headers_prefix: Vec<String>,
 }

@@ -123,7 +123,7 @@ impl Guard {
             Ok(true) => None,
             Ok(false) => Some(failure(403, "Forbidden", &message)),
             Err(error) => {
-                tracing::info!(%error, user = caller.name, path, "whether a caller may read a page is not known");
+                tracing::info!(%error, user = caller.name, path, "delegated authorization failed");
                 Some(Page::text(500, format!("Internal Server Error: {path:?}: {error}\n")))
             }
         }
@@ -147,7 +147,7 @@ impl Guard {
         match refused {
             None => Some(Caller::anonymous()),
             Some(why) => {
-                tracing::debug!(%why, "credentials of a reader of the pages are refused");
+                tracing::debug!(%why, "delegated authentication rejected the credentials");
                 None
             }
         }
@@ -214,14 +214,14 @@ impl FrontProxy {
 /// The authorities that are published under this key, if there are any that can be used.
 fn authorities(published: &BTreeMap<String, String>, key: &str) -> Option<Authorities> {
     let made = Authorities::from_pem(published.get(key)?.as_bytes());
-    made.inspect_err(|error| tracing::warn!(%error, key, "a published authority can't be used")).ok()
+    made.inspect_err(|error| tracing::warn!(%error, key, "invalid CA in extension-apiserver-authentication")).ok()
 }
 
 /// The list that is published under this key, empty if there is none (Go writes such a one as null, too).
 fn list(published: &BTreeMap<String, String>, key: &str) -> Option<Vec<String>> {
     let Some(text) = published.get(key).filter(|text| !text.is_empty()) else { return Some(Vec::new()) };
     let list: Result<Option<Vec<String>>, _> = serde_json::from_str(text);
-    list.inspect_err(|error| tracing::warn!(%error, key, "a published list can't be read"))
+    list.inspect_err(|error| tracing::warn!(%error, key, "invalid list in extension-apiserver-authentication"))
         .ok()
         .map(Option::unwrap_or_default)
 }

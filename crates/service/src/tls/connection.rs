@@ -87,7 +87,7 @@ pub fn incoming(listener: TcpListener, tls: Option<Arc<ServerConfig>>) -> Incomi
                     // The server may be gone by now.
                     Ok(Ok(connection)) => drop(sender.send(Ok(connection)).await),
                     Ok(Err(error)) => tracing::debug!(%remote, %error, "TLS handshake failed"),
-                    Err(_) => tracing::debug!(%remote, "no TLS handshake in time"),
+                    Err(_) => tracing::debug!(%remote, "TLS handshake timed out"),
                 }
             });
         }

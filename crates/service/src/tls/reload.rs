@@ -62,12 +62,12 @@ impl<T> Reloading<T> {
         }
         match (self.make)() {
             Ok(value) => {
-                tracing::info!(file = %self.files[0].display(), "certificate files changed and are read again");
+                tracing::info!(file = %self.files[0].display(), "reloaded certificate files");
                 self.value.store(Arc::new(value));
                 seen.stamps = stamps;
             }
             // Half-written perhaps: the stamps are left, so that the next look tries again.
-            Err(error) => tracing::warn!(%error, "certificate files changed but can't be used; the old ones stay"),
+            Err(error) => tracing::warn!(%error, "failed to reload certificate files; keeping the previous ones"),
         }
     }
 }

@@ -184,7 +184,7 @@ impl Plugin for ImagePolicyWebhook {
         let answer = match judge.ask(&question(attributes), attributes).await {
             Ok(answer) => answer,
             Err(why) if judge.default_allow => {
-                tracing::warn!(%why, "nobody said whether images may run, and they do");
+                tracing::warn!(%why, "image policy webhook failed; admitting the Pod");
                 context.annotate(&format!("{ANNOTATION}failed-open"), "true");
                 return Ok(());
             }

@@ -81,7 +81,7 @@ impl Authenticator {
             None if self.anonymous.may_ask(path) => Ok(UserInfo::anonymous()),
             None => Err(Status::unauthorized("Unauthorized")),
             Some(why) => {
-                tracing::debug!(%why, "credentials refused");
+                tracing::debug!(%why, "authentication failed");
                 Err(Status::unauthorized("Unauthorized"))
             }
         }

@@ -102,7 +102,7 @@ fn anonymous(config: &Config, settings: &Settings) -> Result<Anonymous, Error> {
         (None, flag) => flag.unwrap_or(true),
     };
     if flag && config.authorization.authorization_mode.iter().any(|mode| mode == "AlwaysAllow") {
-        tracing::warn!("who may do everything needs credentials: nobody is anonymous with the authorizer AlwaysAllow");
+        tracing::warn!("anonymous authentication disabled: not allowed with --authorization-mode=AlwaysAllow");
         return Ok(Anonymous::Nobody);
     }
     Ok(if flag { Anonymous::Everybody } else { Anonymous::Nobody })

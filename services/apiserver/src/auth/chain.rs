@@ -106,11 +106,11 @@ impl Following {
         let path = self.path.display();
         let status = match outcome {
             Ok(()) => {
-                tracing::info!(%path, "the authorization configuration was read again");
+                tracing::info!(%path, "reloaded the authorization configuration");
                 "success"
             }
             Err(why) => {
-                tracing::error!(%path, %why, "the authorization configuration can't be used; the one before stays");
+                tracing::error!(%path, %why, "invalid authorization configuration; keeping the previous one");
                 "failure"
             }
         };

@@ -46,7 +46,7 @@ impl Voucher for TokenWebhook {
         let patience = Patience { once: PATIENCE, pause: self.pause, always: false };
         let answer = self.remote.ask(review.to_string().into(), Instant::now() + PATIENCE, &patience).await;
         let verdict: Verdict = answer.and_then(|body| verdict("TokenReview", &body)).inspect_err(|why| {
-            tracing::error!(%why, "the webhook that knows tokens gave no answer");
+            tracing::error!(%why, "token authentication webhook failed");
         })?;
         let vouched = if verdict.audiences.is_empty() { &self.audiences } else { &verdict.audiences };
         let audiences: Vec<String> = audiences.iter().filter(|audience| vouched.contains(audience)).cloned().collect();

@@ -120,7 +120,7 @@ impl Webhook {
         let answer = match answer {
             Ok(answer) => answer,
             Err(why) => {
-                tracing::error!(webhook = self.name, %why, "an authorizer gave no answer");
+                tracing::error!(webhook = self.name, %why, "authorization webhook failed");
                 if self.silence == Verdict::NoOpinion && result != "canceled" {
                     metrics::counter!("apiserver_authorization_webhook_evaluations_fail_open_total", &labels)
                         .increment(1);

@@ -210,7 +210,7 @@ impl Actor {
         }
         items.iter().for_each(|kv| self.keep_locked(kv));
         strays.into_iter().for_each(|kv| self.stray(kv));
-        tracing::info!(revision, keys = items.len(), "the watch cache was filled");
+        tracing::info!(revision, keys = items.len(), "the watch cache has synced");
     }
 
     fn revision(&mut self, revision: i64, events: Vec<mvccpb::Event>) {
@@ -257,7 +257,7 @@ impl Actor {
             told += reach.told;
             if reach.cut > 0 {
                 metrics::counter!("apiserver_terminated_watchers_total").increment(reach.cut as u64);
-                tracing::warn!(watchers = reach.cut, "cut off watchers that were too slow");
+                tracing::warn!(watchers = reach.cut, "terminated slow watchers");
             }
         }
         if let Some(span) = span {
@@ -335,7 +335,7 @@ impl Actor {
             .open(&codec.kind.group_resource(), key, &kv.value)
             .and_then(|opened| codec.read(key, &opened.value, kv.mod_revision, read_cause(kv)));
         if let Err(error) = &read {
-            tracing::error!(%error, "a stored value can't be read and is not served");
+            tracing::error!(%error, "skipping a stored value that cannot be decoded");
         }
         Some((
             name,

@@ -10,70 +10,70 @@ use trireme_service::args::parse_duration;
 #[derive(Debug, Clone, Args)]
 #[allow(dead_code, reason = "nobody looks at them")]
 pub(crate) struct AcceptedArgs {
-    /// Without effect: the store speaks etcd v3.
+    /// Ignored: the store speaks etcd v3.
     #[arg(long, value_parser = ["etcd3"])]
     storage_backend: Option<String>,
-    /// Without effect: objects are stored as JSON, which a stock API server reads, and are read in either form.
+    /// Ignored: objects are stored as JSON, which kube-apiserver can read. Protobuf values are read too.
     #[arg(long, value_parser = ["application/json", "application/vnd.kubernetes.protobuf", "application/yaml"])]
     storage_media_type: Option<String>,
-    /// Without effect: there is always a watch cache.
+    /// Ignored: the watch cache is always enabled.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     watch_cache: Option<bool>,
-    /// Without effect: every kind is in the watch cache.
+    /// Ignored: the watch cache holds every kind.
     #[arg(long, value_delimiter = ',', value_parser = cache_size)]
     watch_cache_sizes: Vec<String>,
-    /// Without effect, as with upstream.
+    /// Ignored, as in kube-apiserver.
     #[arg(long)]
     default_watch_cache_size: Option<i64>,
-    /// Without effect: nothing is counted by asking the store.
+    /// Ignored: the store is not polled for object counts.
     #[arg(long, value_parser = parse_duration)]
     etcd_count_metric_poll_period: Option<Duration>,
-    /// Without effect: the store has metrics of its own.
+    /// Ignored: the store exports its own metrics.
     #[arg(long, value_parser = parse_duration)]
     etcd_db_metric_poll_interval: Option<Duration>,
-    /// Without effect: the server is not ready before its cache is filled.
+    /// Ignored: the server is not ready until its cache has synced.
     #[arg(long, value_parser = parse_duration)]
     storage_initialization_timeout: Option<Duration>,
-    /// Without effect: a certificate has to be given.
+    /// Ignored: a serving certificate is required.
     #[arg(long)]
     cert_dir: Option<PathBuf>,
-    /// Without effect: the address of a server that just ended can always be had.
+    /// Ignored: SO_REUSEADDR is always set.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     permit_address_sharing: Option<bool>,
-    /// Without effect: Go's profiles are not served.
+    /// Ignored: Go profiles are not served.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     profiling: Option<bool>,
-    /// Without effect, as `--profiling`.
+    /// Ignored, like `--profiling`.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     contention_profiling: Option<bool>,
-    /// Without effect: logs are not served.
+    /// Ignored: /logs is not served.
     #[arg(long, value_parser = ["false"])]
     enable_logs_handler: Option<String>,
-    /// Without effect: other API servers are always asked at their endpoints.
+    /// Ignored: aggregated API servers are always reached at their endpoints.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     enable_aggregator_routing: Option<bool>,
-    /// Without effect: what is deleted always waits for the garbage collector where it has to.
+    /// Ignored: deletions always honor the garbage collector's finalizers.
     #[arg(long, value_parser = ["true"], num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     enable_garbage_collector: Option<String>,
-    /// Without effect: tokens of service accounts that are gone never count.
+    /// Ignored: tokens of deleted service accounts are always rejected.
     #[arg(long, value_parser = ["true"], num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     service_account_lookup: Option<String>,
-    /// Without effect: no metric is hidden.
+    /// Ignored: no metric is hidden.
     #[arg(long, value_parser = ["1.36"])]
     show_hidden_metrics_for_version: Option<String>,
-    /// Without effect: API servers count themselves.
+    /// Ignored: API servers discover each other.
     #[arg(long)]
     apiserver_count: Option<u32>,
-    /// Without effect: nobody asks kubelets there.
+    /// Ignored: the read-only port is never used.
     #[arg(long)]
     kubelet_read_only_port: Option<u16>,
-    /// Without effect: audit events are JSON.
+    /// Ignored: audit events are JSON.
     #[arg(long, value_parser = ["json"])]
     audit_log_format: Option<String>,
-    /// Without effect: there is one version of audit events.
+    /// Ignored: audit events have one version.
     #[arg(long, value_parser = ["audit.k8s.io/v1"])]
     audit_log_version: Option<String>,
-    /// Without effect, as `--audit-log-version`.
+    /// Ignored, like `--audit-log-version`.
     #[arg(long, value_parser = ["audit.k8s.io/v1"])]
     audit_webhook_version: Option<String>,
 }

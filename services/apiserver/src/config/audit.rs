@@ -9,87 +9,88 @@ use trireme_service::args::parse_duration;
 /// Which requests are recorded, where, and whether they wait for it.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AuditArgs {
-    /// Which requests are audited, and how fully (a Policy); all at the level Metadata when absent.
+    /// Audit Policy file. By default every request is audited at the Metadata level.
     #[arg(long)]
     pub(crate) audit_policy_file: Option<PathBuf>,
 
-    /// Where audit events go, one JSON document a line; `-` is standard output.
+    /// File for audit events, one JSON document per line; `-` is standard output.
     #[arg(long)]
     pub(crate) audit_log_path: Option<PathBuf>,
-    /// How many megabytes of audit events a file holds; then a new one is begun. 0: no end.
+    /// Size in megabytes at which the audit log is rotated; 0 disables rotation.
     #[arg(long, default_value_t = 100)]
     pub(crate) audit_log_maxsize: u32,
-    /// How many days full files of audit events are kept; 0: for ever.
+    /// Days to retain rotated audit logs; 0 retains them forever.
     #[arg(long, default_value_t = 366)]
     pub(crate) audit_log_maxage: u32,
-    /// How many full files of audit events are kept; 0: all.
+    /// Number of rotated audit logs to retain; 0 retains all.
     #[arg(long, default_value_t = 100)]
     pub(crate) audit_log_maxbackup: usize,
-    /// Whether answers wait until their event is in the log.
+    /// Whether a response waits until its audit event is written.
     #[arg(long, value_enum, default_value_t = Mode::Blocking)]
     pub(crate) audit_log_mode: Mode,
-    /// How many events may wait for the log in the mode batch; more are lost.
+    /// Number of events buffered for the log in batch mode. Further events are dropped.
     #[arg(long, default_value_t = 10_000)]
     pub(crate) audit_log_batch_buffer_size: usize,
-    /// How many events are written at once in the mode batch; 1: as many as wait.
+    /// Maximum number of events per write in batch mode; 1 writes all that are buffered.
     #[arg(long, default_value_t = 1)]
     pub(crate) audit_log_batch_max_size: usize,
-    /// How long a batch for the log may take to fill.
+    /// Maximum time to wait for a batch for the log to fill.
     #[arg(long, default_value = "0s", value_parser = parse_duration)]
     pub(crate) audit_log_batch_max_wait: Duration,
-    /// Whether batches for the log are held back.
+    /// Rate-limit batches for the log.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_log_batch_throttle_enable: bool,
-    /// How many batches a second the log gets.
+    /// Batches per second for the log.
     #[arg(long, default_value_t = 0.0)]
     pub(crate) audit_log_batch_throttle_qps: f64,
-    /// How many batches the log gets at once after a pause.
+    /// Burst size of batches for the log.
     #[arg(long, default_value_t = 0)]
     pub(crate) audit_log_batch_throttle_burst: u32,
-    /// Whether events that are too long for the log are cut.
+    /// Truncate oversized events in the log.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_log_truncate_enabled: bool,
-    /// The longest event for the log, in bytes: of a longer one the objects go, and what is too long still is lost.
+    /// Maximum event size for the log, in bytes. A larger event loses its objects, and is dropped if it is still too large.
     #[arg(long, default_value_t = 100 << 10)]
     pub(crate) audit_log_truncate_max_event_size: usize,
-    /// No less than that. Events are cut one by one, as upstream does it, so nothing else comes of it.
+    /// Must be at least the maximum event size. It has no other effect, since events are truncated one by one.
     #[arg(long, default_value_t = 10 << 20)]
     pub(crate) audit_log_truncate_max_batch_size: usize,
 
-    /// Where the webhook is that audit events go to (a kubeconfig).
+    /// Kubeconfig file of the audit webhook.
     #[arg(long)]
     pub(crate) audit_webhook_config_file: Option<PathBuf>,
-    /// How long the first pause is after the webhook took no events.
+    /// Delay before the first retry of a failed audit webhook request.
     #[arg(long, default_value = "10s", value_parser = parse_duration)]
     pub(crate) audit_webhook_initial_backoff: Duration,
-    /// Whether answers wait until the webhook has their event.
+    /// Whether a response waits until the webhook has received its audit event.
     #[arg(long, value_enum, default_value_t = Mode::Batch)]
     pub(crate) audit_webhook_mode: Mode,
-    /// How many events may wait for the webhook in the mode batch; more are lost.
+    /// Number of events buffered for the webhook in batch mode. Further events are dropped.
     #[arg(long, default_value_t = 10_000)]
     pub(crate) audit_webhook_batch_buffer_size: usize,
-    /// How many events the webhook gets at once in the mode batch.
+    /// Maximum number of events per webhook request in batch mode.
     #[arg(long, default_value_t = 400)]
     pub(crate) audit_webhook_batch_max_size: usize,
-    /// How long a batch for the webhook may take to fill.
+    /// Maximum time to wait for a batch for the webhook to fill.
     #[arg(long, default_value = "30s", value_parser = parse_duration)]
     pub(crate) audit_webhook_batch_max_wait: Duration,
-    /// Whether batches for the webhook are held back.
+    /// Rate-limit batches for the webhook.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_webhook_batch_throttle_enable: bool,
-    /// How many batches a second the webhook gets.
+    /// Batches per second for the webhook.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) audit_webhook_batch_throttle_qps: f64,
-    /// How many batches the webhook gets at once after a pause.
+    /// Burst size of batches for the webhook.
     #[arg(long, default_value_t = 15)]
     pub(crate) audit_webhook_batch_throttle_burst: u32,
-    /// Whether events that are too long for the webhook are cut.
+    /// Truncate oversized events for the webhook.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_webhook_truncate_enabled: bool,
-    /// The longest event for the webhook, in bytes: of a longer one the objects go, and what is too long still is lost.
+    /// Maximum event size for the webhook, in bytes. A larger event loses its objects, and is dropped if it is still too
+    /// large.
     #[arg(long, default_value_t = 100 << 10)]
     pub(crate) audit_webhook_truncate_max_event_size: usize,
-    /// No less than that. Events are cut one by one, as upstream does it, so nothing else comes of it.
+    /// Must be at least the maximum event size. It has no other effect, since events are truncated one by one.
     #[arg(long, default_value_t = 10 << 20)]
     pub(crate) audit_webhook_truncate_max_batch_size: usize,
 }

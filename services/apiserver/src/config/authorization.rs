@@ -9,10 +9,10 @@ use trireme_service::args::parse_duration;
 /// Who is asked whether a request is allowed: a file says it, or the flags of old.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AuthorizationArgs {
-    /// Who is asked, in order: Node, RBAC, Webhook, AlwaysAllow, AlwaysDeny.
+    /// Ordered list of authorizers: Node, RBAC, Webhook, AlwaysAllow, AlwaysDeny.
     #[arg(long, value_delimiter = ',', default_value = "Node,RBAC")]
     pub(crate) authorization_mode: Vec<String>,
-    /// Who is asked, and how (an AuthorizationConfiguration); read again when it changes.
+    /// AuthorizationConfiguration file. It is reloaded when it changes.
     #[arg(long, conflicts_with_all = [
         "authorization_mode",
         "authorization_webhook_config_file",
@@ -21,16 +21,16 @@ pub(crate) struct AuthorizationArgs {
         "authorization_webhook_cache_unauthorized_ttl",
     ])]
     pub(crate) authorization_config: Option<PathBuf>,
-    /// Where the webhook of the mode Webhook is (a kubeconfig).
+    /// Kubeconfig file of the Webhook authorizer.
     #[arg(long)]
     pub(crate) authorization_webhook_config_file: Option<PathBuf>,
-    /// The version of SubjectAccessReview that it is asked with: v1 or v1beta1.
+    /// Version of the SubjectAccessReview sent to the webhook: v1 or v1beta1.
     #[arg(long, default_value = "v1beta1")]
     pub(crate) authorization_webhook_version: String,
-    /// How long its yes counts; 0 asks it each time.
+    /// How long to cache the webhook's "allowed" responses; 0 disables the cache.
     #[arg(long, default_value = "5m", value_parser = parse_duration)]
     pub(crate) authorization_webhook_cache_authorized_ttl: Duration,
-    /// How long its no counts; 0 asks it each time.
+    /// How long to cache the webhook's other responses; 0 disables the cache.
     #[arg(long, default_value = "30s", value_parser = parse_duration)]
     pub(crate) authorization_webhook_cache_unauthorized_ttl: Duration,
 }

@@ -11,48 +11,49 @@ use trireme_service::args::parse_duration;
 /// How clients are met, whatever they ask for.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DoorArgs {
-    /// The oldest version of TLS that is spoken.
+    /// Minimum TLS version.
     #[arg(long, default_value = "VersionTLS12", value_parser = ["VersionTLS12", "VersionTLS13"])]
     pub(crate) tls_min_version: String,
-    /// The ciphers of TLS 1.2, by Go's names; all that there are when absent. Those of TLS 1.3 can't be chosen.
+    /// TLS 1.2 cipher suites, by their Go names. Defaults to all supported. TLS 1.3 suites are not configurable.
     #[arg(long, value_delimiter = ',')]
     pub(crate) tls_cipher_suites: Vec<String>,
-    /// The key exchanges, by Go's numbers; all that there are when absent.
+    /// Key exchange groups, by their Go numbers. Defaults to all supported.
     #[arg(long, value_delimiter = ',')]
     pub(crate) tls_curve_preferences: Vec<u16>,
-    /// Another certificate and its key, for who asks for one of its names: cert,key or cert,key:name,*.name. May be given more than once.
+    /// An additional certificate, selected by SNI: cert,key or cert,key:name,*.name. May be repeated.
     #[arg(long, value_parser = NamedPair::parse)]
     pub(crate) tls_sni_cert_key: Vec<NamedPair>,
-    /// Whether HTTP/1.1 is all that is spoken.
+    /// Serve only HTTP/1.1.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) disable_http2_serving: bool,
-    /// Whether others may listen at the same port: the system then shares connections out.
+    /// Set SO_REUSEPORT, so that several servers can listen on one port.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) permit_port_sharing: bool,
 
-    /// The name under which clients outside reach this server, if not the advertised address.
+    /// Host name at which external clients reach this server. Defaults to the advertised address.
     #[arg(long)]
     pub(crate) external_hostname: Option<String>,
-    /// The origins (expressions) whose pages may ask in a browser.
+    /// Allowed CORS origins, as regular expressions.
     #[arg(long, value_delimiter = ',', value_parser = origin)]
     pub(crate) cors_allowed_origins: Vec<Regex>,
-    /// What browsers are told of HTTPS: max-age=seconds, includeSubDomains, preload.
+    /// HSTS directives: max-age=seconds, includeSubDomains, preload.
     #[arg(long, value_delimiter = ',', value_parser = directive)]
     pub(crate) strict_transport_security_directives: Vec<String>,
-    /// Which part of the requests over HTTP/2 has its client take another connection, so that a balancer can choose anew; at most 0.02.
+    /// Fraction of HTTP/2 requests that get a GOAWAY, so that a load balancer can redistribute clients; at most 0.02.
     #[arg(long, default_value_t = 0.0, value_parser = chance)]
     pub(crate) goaway_chance: f64,
-    /// How many bytes a second exec, attach, port-forward and upgraded proxies carry each way; 0: as many as come.
+    /// Bytes per second, in each direction, for exec, attach, port-forward and upgraded proxy connections; 0 means no
+    /// limit.
     #[arg(long, default_value_t = 0)]
     pub(crate) max_connection_bytes_per_sec: u64,
 
-    /// How long after its start /livez takes what begins with the server for done.
+    /// Time after startup during which /livez treats unfinished startup hooks as passed.
     #[arg(long, default_value = "0s", value_parser = parse_duration)]
     pub(crate) livez_grace_period: Duration,
-    /// How long the server goes on as ever, but for /readyz, when it is told to end.
+    /// Time to keep serving after a termination signal while /readyz fails.
     #[arg(long, default_value = "0s", value_parser = parse_duration)]
     pub(crate) shutdown_delay_duration: Duration,
-    /// Whether those who come after that are answered with 429 until all others have their answers.
+    /// After that delay, reject new requests with 429 until those in flight have finished.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) shutdown_send_retry_after: bool,
 }

@@ -24,7 +24,7 @@ const SETS: [(&str, Holds); 4] = [
 /// Features and APIs.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct EnabledArgs {
-    /// Features, each as name=true or name=false. A value that can't be had here is refused.
+    /// Feature gates, each as name=true or name=false. An unsupported value is rejected.
     #[arg(long, value_delimiter = ',')]
     feature_gates: Vec<String>,
     /// Built-in APIs, each as key=true or key=false: api/all, api/ga, api/beta, api/alpha, a version (apps/v1) or a resource of one

@@ -128,7 +128,7 @@ impl Burial {
             }
             let context = Context::internal(self.check());
             if remove(self.objects.as_ref(), &context, &self.kind, &lease, true).await? {
-                tracing::info!(lease = &*lease.name, "the identity of a dead replica was removed");
+                tracing::info!(lease = &*lease.name, "removed the identity Lease of a dead replica");
             }
         }
         Ok(())

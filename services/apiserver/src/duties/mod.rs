@@ -186,7 +186,7 @@ async fn keep_up(
                 _ = tokio::time::timeout(duty.rhythm(), news).await;
             }
             Err(status) => {
-                tracing::warn!(duty = duty.check(), error = %status, "a duty could not be done");
+                tracing::warn!(duty = duty.check(), error = %status, "bootstrap controller failed");
                 tokio::time::sleep(retry).await;
                 retry = (retry * 2).min(duty.rhythm());
             }

@@ -134,7 +134,7 @@ impl Asker {
             false => Err("service unavailable".to_owned()),
         };
         if let Err(why) = &entry {
-            tracing::debug!(api_service = server.name, why, "what it serves is not known now");
+            tracing::debug!(api_service = server.name, why, "failed to fetch an aggregated API's discovery document");
         }
         let fresh = entry.is_ok();
         let mut remote = Remote {
@@ -226,7 +226,7 @@ impl Duty for RemoteDocuments {
             let (server, remote) = match timeout_at(until, round.asking.join_next()).await {
                 Ok(Some(Ok(told))) => told,
                 Ok(Some(Err(error))) => {
-                    tracing::error!(%error, "asking another API server failed");
+                    tracing::error!(%error, "request to an aggregated API server failed");
                     continue;
                 }
                 Ok(None) | Err(_) => return Ok(()),

@@ -54,7 +54,7 @@ impl Repair {
         let context = Context::internal(self.check());
         for (name, record) in held.iter().filter(|(name, _)| !records.contains_key(name.as_str())) {
             match self.objects.create(&context, kind, "", record.clone()).await {
-                Ok(_) => tracing::warn!(what, name, "what a Service holds was not recorded"),
+                Ok(_) => tracing::warn!(what, name, "a Service's address or port had no allocation record"),
                 Err(status) if status.is_already_exists() => {}
                 Err(status) => return Err(status),
             }
@@ -66,7 +66,7 @@ impl Repair {
                 continue;
             }
             if remove(self.objects.as_ref(), &context, kind, record, false).await? {
-                tracing::warn!(what, name, "something was recorded that no Service holds");
+                tracing::warn!(what, name, "found an allocation record without a Service");
             }
         }
         Ok(())

@@ -69,7 +69,7 @@ impl Keeper {
     /// Works until the cache stops.
     pub(crate) async fn run(mut self, objects: Arc<dyn Objects>, reader: CacheReader) {
         if let Err(error) = self.follow(&World { objects, reader }).await {
-            tracing::debug!(%error, "priority and fairness is no longer kept up");
+            tracing::debug!(%error, "the priority and fairness controller stopped");
         }
     }
 
@@ -128,7 +128,7 @@ impl Keeper {
         for (schema, stored) in schemas {
             let level = level_of(&schema);
             if let Err(status) = tell(world, &kinds.schemas, &stored, &level, there.contains(&level)).await {
-                tracing::warn!(error = %status, schema = schema.name, "a FlowSchema does not say whether its level is there");
+                tracing::warn!(error = %status, schema = schema.name, "failed to update a FlowSchema's Dangling condition");
                 self.behind = true;
             }
         }

@@ -104,7 +104,7 @@ impl<S: DeserializeOwned> Object<S> {
             Ok(Whole { spec }) => Some(Self { name: stored.name.to_string(), uid: stored.uid.to_string(), spec }),
             Err(error) => {
                 let kind = &stored.type_meta.kind;
-                tracing::warn!(%error, name = %stored.name, "ignoring a {kind} that can't be read");
+                tracing::warn!(%error, name = %stored.name, "ignoring an invalid {kind}");
                 None
             }
         }

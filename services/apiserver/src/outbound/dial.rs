@@ -122,7 +122,7 @@ where
     // The connection's task ends with the exchange: when the answer's body is read to its end, or dropped.
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "a connection to a backend broke");
+            tracing::debug!(%error, "backend connection failed");
         }
     });
     sender.send_request(request).await

@@ -52,7 +52,7 @@ impl Engine {
             return self.caught_up(deadline).await;
         }
         if Instant::now() >= patience {
-            tracing::warn!("the default roles are not there yet; nobody waits for them any more");
+            tracing::warn!("timed out waiting for the default roles");
             self.roles_are_there();
         }
         false

@@ -27,7 +27,7 @@ pub(crate) async fn run(client: Client, interval: Duration) {
     loop {
         match round(&client, version, revision).await {
             Ok((next_version, next_revision)) => (version, revision) = (next_version, next_revision),
-            Err(error) => tracing::warn!(%error, "compaction failed; the next round tries again"),
+            Err(error) => tracing::warn!(%error, "compaction failed; retrying at the next interval"),
         }
         sleep(interval).await;
     }

@@ -86,11 +86,11 @@ pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) 
             Ok(()) => {}
             Err(Error::Stopped(_)) => return,
             Err(Error::Compacted) => {
-                tracing::warn!("the store has compacted what was not yet seen; listing again");
+                tracing::warn!("unseen revisions were compacted; relisting");
                 seen = None;
             }
             Err(error) => {
-                tracing::warn!(%error, "following the store failed; trying again");
+                tracing::warn!(%error, "failed to watch the store; retrying");
                 client.give_up();
                 pause.wait().await;
             }

@@ -48,10 +48,10 @@ impl Follower {
                 Ok(End::Foreign) => return follow::run(self.client, self.root, self.feed).await,
                 Err(Error::Stopped(_)) => return,
                 Err(Error::Compacted) => {
-                    tracing::warn!("the store has compacted what was not yet seen; listing again");
+                    tracing::warn!("unseen revisions were compacted; relisting");
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "following the store failed; trying again");
+                    tracing::warn!(%error, "failed to watch the store; retrying");
                     self.client.give_up();
                     pause.wait().await;
                 }
@@ -131,7 +131,7 @@ impl Follower {
                 Ok(()) => {}
                 Err(error @ (Error::Compacted | Error::Stopped(_))) => return Err(error),
                 Err(error) => {
-                    tracing::debug!(%error, "a gap can't be read yet");
+                    tracing::debug!(%error, "failed to read missed revisions from the store");
                     self.client.give_up();
                     pause.wait().await;
                 }
@@ -143,7 +143,7 @@ impl Follower {
 
     /// Follows the store's Watch until the leader's heads come again.
     async fn silence(&self, sequence: &mut Sequence, hints: &mut Subscriber) -> Result<Option<End>, Error> {
-        tracing::debug!("no head on the bus: following the store's watch");
+        tracing::debug!("no heartbeat on the bus; watching the store directly");
         let mut last = sequence.revision();
         let mut pause = Pause::default();
         loop {
@@ -174,7 +174,7 @@ impl Follower {
                 None => return Ok(None),
                 Some(error @ (Error::Compacted | Error::Stopped(_))) => return Err(error),
                 Some(error) => {
-                    tracing::debug!(%error, "the store's watch broke");
+                    tracing::debug!(%error, "the store watch failed");
                     self.client.give_up();
                     pause.wait().await;
                 }

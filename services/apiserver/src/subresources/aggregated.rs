@@ -58,7 +58,7 @@ impl Subresources {
             return Err(unavailable());
         }
         let address = self.inner.aggregation.locate(server).map_err(|error| {
-            tracing::warn!(api_service = server.name, %error, "there is no way to the server");
+            tracing::warn!(api_service = server.name, %error, "failed to resolve the aggregated API server");
             unavailable()
         })?;
         let mut headers = passed(asked, |header| self.inner.authenticator.reads(header));

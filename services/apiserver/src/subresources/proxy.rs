@@ -137,7 +137,7 @@ impl Subresources {
             }
         }
         let resource = GroupResource::new("", "services");
-        tracing::debug!(%resource, namespace, name, "nothing is ready behind the Service");
+        tracing::debug!(%resource, namespace, name, "the Service has no ready endpoints");
         Err(Status::service_unavailable(format!("no endpoints available for service {}", quote(name))))
     }
 }

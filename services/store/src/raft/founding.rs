@@ -35,7 +35,7 @@ impl Node {
             };
             if let Some(leader) = &now.2 {
                 metrics::counter!("etcd_server_leader_changes_seen_total").increment(1);
-                tracing::info!(leader, term = now.1, "there is a leader");
+                tracing::info!(leader, term = now.1, "leader elected");
             } else if known.0.is_some() {
                 tracing::warn!(term = now.1, "there is no leader");
             }

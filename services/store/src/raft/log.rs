@@ -163,7 +163,7 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
             let _ = sender.send(result.clone());
         }
         if let Err(error) = result {
-            tracing::error!(%error, "the log cannot be written: this member stops");
+            tracing::error!(%error, "failed to write the log; this member is stopping");
             return;
         }
     }

@@ -59,9 +59,9 @@ impl Peers {
     fn note(&self, id: u64, member: &Member, reached: Result<(), &Status>) {
         let mut away = self.away.lock();
         match reached {
-            Ok(()) if away.remove(&id) => tracing::info!(member = member.name, "a member is back"),
+            Ok(()) if away.remove(&id) => tracing::info!(member = member.name, "a member is reachable again"),
             Err(status) if away.insert(id) => {
-                tracing::warn!(member = member.name, error = status.message(), "a member cannot be reached");
+                tracing::warn!(member = member.name, error = status.message(), "a member is unreachable");
             }
             _ => {}
         }

@@ -142,7 +142,7 @@ impl SnapshotStore {
             // A second name, as the new one may have the first.
             let aside = damaged.with_extension("snap.broken");
             if let Err(error) = std::fs::hard_link(damaged, &aside) {
-                tracing::warn!(file = %damaged.display(), %error, "a damaged snapshot is not kept");
+                tracing::warn!(file = %damaged.display(), %error, "discarding a corrupt snapshot");
             }
         }
         std::fs::rename(scratch, &path)?;

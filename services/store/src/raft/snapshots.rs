@@ -24,13 +24,13 @@ impl Node {
             let (bytes, entries) = log.size_after(saved);
             if bytes > SNAPSHOT_BYTES.max(self.view().state.size()) || entries > settings.snapshot_entries {
                 if let Err(error) = raft.trigger().snapshot().await {
-                    tracing::warn!(%error, "no snapshot was made");
+                    tracing::warn!(%error, "failed to create a snapshot");
                 }
             } else if let Some(upto) = log.purgeable(KEPT_BYTES, KEPT_ENTRIES).map(|upto| upto.min(saved))
                 && upto > purged
                 && let Err(error) = raft.trigger().purge_log(upto).await
             {
-                tracing::warn!(%error, "the log was not cut");
+                tracing::warn!(%error, "failed to truncate the log");
             }
         }
     }

@@ -16,7 +16,7 @@ impl Shared {
     pub(super) async fn fresh(&self, (shard, epoch): (u32, i64)) -> (u32, i64) {
         let fresh = join_all(self.sources.iter().map(|source| source.fresh(&self.scope, shard, epoch)));
         if !self.within_patience(fresh).await {
-            tracing::warn!(controller = self.name, "not everything it reads could be listed, it goes on without");
+            tracing::warn!(controller = self.name, "some informers did not sync in time; continuing without them");
         }
         (shard, epoch)
     }
@@ -63,7 +63,7 @@ impl Shared {
     pub(super) async fn catch_up(self: Arc<Self>) {
         loop {
             self.terms.missed.notified().await;
-            tracing::debug!(controller = self.name, "it is behind, and looks at everything");
+            tracing::debug!(controller = self.name, "the controller fell behind; resyncing all keys");
             self.wake_all(&|_| true);
         }
     }

@@ -134,7 +134,11 @@ impl Plugin for PodSecurity {
             Err(why) => {
                 let failed = format!("failed to lookup namespace {}", quote(attributes.namespace));
                 if is_pod {
-                    tracing::warn!(namespace = attributes.namespace, why = why.message, "PodSecurity has no namespace");
+                    tracing::warn!(
+                        namespace = attributes.namespace,
+                        why = why.message,
+                        "PodSecurity failed to get the namespace"
+                    );
                     return Err(Status::internal(failed));
                 }
                 // Nothing is refused here, so nothing slips through.

@@ -170,7 +170,7 @@ impl Plugin for MutatingAdmissionWebhook {
                 }
                 Err(Refusal::Refused(status)) => return Err(status),
                 Err(Refusal::Unanswered(why)) if webhook.may_fail => {
-                    tracing::warn!(webhook = webhook.name, %why, "a webhook was not asked, and the write goes on");
+                    tracing::warn!(webhook = webhook.name, %why, "failed calling webhook; failing open");
                     context.annotate(&format!("failed-open.{key}"), &webhook.name);
                     if context.deadline <= Instant::now() {
                         return Err(call::too_late());

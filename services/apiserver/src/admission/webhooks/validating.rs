@@ -48,7 +48,7 @@ impl ValidatingAdmissionWebhook {
             Ok(_) => Ok(()),
             Err(Refusal::Refused(status)) => Err(status),
             Err(Refusal::Unanswered(why)) if webhook.may_fail => {
-                tracing::warn!(webhook = webhook.name, %why, "a webhook was not asked, and the write goes on");
+                tracing::warn!(webhook = webhook.name, %why, "failed calling webhook; failing open");
                 attributes.context.annotate(&format!("{ANNOTATION}round_0_index_{index}"), &webhook.name);
                 Ok(())
             }

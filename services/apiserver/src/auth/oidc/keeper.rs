@@ -66,7 +66,7 @@ impl File {
             Err(error) => {
                 // Told once, looked for on and on.
                 if std::mem::replace(&mut self.is_there, false) {
-                    tracing::error!(%error, "the authentication configuration can't be read; the old one stays");
+                    tracing::error!(%error, "failed to read the authentication configuration; keeping the previous one");
                     self.reloads.count(None);
                 }
                 return;
@@ -79,7 +79,7 @@ impl File {
         let new = match self.read(&text, issuers) {
             Ok(new) => new,
             Err(why) => {
-                tracing::error!(%why, "the authentication configuration can't be used; the old one stays");
+                tracing::error!(%why, "invalid authentication configuration; keeping the previous one");
                 self.reloads.count(None);
                 self.seen = text;
                 return;
@@ -91,12 +91,14 @@ impl File {
             }
         };
         if timeout(PATIENCE, answering).await.is_err() {
-            tracing::error!("issuers of the new authentication configuration don't answer; the old one stays for now");
+            tracing::error!(
+                "the new authentication configuration's issuers are unreachable; keeping the previous one for now"
+            );
             self.reloads.count(None);
             return;
         }
         issuers.issuers.store(Arc::new(new));
-        tracing::info!("the authentication configuration was read again");
+        tracing::info!("reloaded the authentication configuration");
         self.reloads.count(Some(&text));
         self.seen = text;
     }

@@ -86,7 +86,7 @@ impl Provider {
             }
             self.discover().await.map_err(|why| {
                 *self.silent.lock() = Some(Instant::now());
-                tracing::error!(issuer = self.issuer, %why, "an issuer of tokens does not say where its keys are");
+                tracing::error!(issuer = self.issuer, %why, "OIDC discovery failed");
             })
         });
         place.await.map(String::as_str).map_err(|()| "oidc: authenticator not initialized".to_owned())

@@ -43,7 +43,7 @@ impl Finalizer {
         loop {
             let pass = async { self.report(&self.advance().await?).await };
             if let Err(error) = unless_gone(pass.await) {
-                tracing::warn!(definition = self.name, %error, "a definition could not be finalized");
+                tracing::warn!(definition = self.name, %error, "failed to finalize a CustomResourceDefinition");
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);

@@ -52,7 +52,7 @@ impl Log {
             self = kept;
             if let Err(error) = &written {
                 lost(Place::Log, count);
-                tracing::error!(%error, "audit events can't be written");
+                tracing::error!(%error, "failed to write audit events");
             }
             for done in waiting.into_iter().flatten() {
                 // Who does not wait any more has given up.
@@ -80,7 +80,7 @@ impl Log {
                 *size = 0;
                 match rotate(path, *rotation, now) {
                     Ok(new) => *file = new,
-                    Err(error) => tracing::error!(%error, "no new file for audit events can be begun"),
+                    Err(error) => tracing::error!(%error, "failed to rotate the audit log"),
                 }
             }
             text.extend_from_slice(line);
@@ -107,7 +107,7 @@ fn rotate(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<File> {
     fs::rename(path, beside(at))?;
     let new = begin(path)?;
     if let Err(error) = clean(path, rotation, now) {
-        tracing::warn!(%error, "old files of audit events can't be removed");
+        tracing::warn!(%error, "failed to remove rotated audit logs");
     }
     Ok(new)
 }

@@ -94,7 +94,7 @@ impl Policy {
         // Taken nevertheless, as upstream does.
         let unknown = unknown(&document);
         if !unknown.is_empty() {
-            tracing::warn!(fields = unknown.join(", "), "the audit policy has fields that nobody knows");
+            tracing::warn!(fields = unknown.join(", "), "the audit policy has unknown fields");
         }
         let written: Written = serde_json::from_value(document).map_err(|error| error.to_string())?;
         let errors = check(&written);

@@ -35,7 +35,7 @@ async fn send(remote: Remote, patience: Patience, batch: Vec<Item>) {
     let outcome = remote.ask(list(&events), Instant::now() + ALL, &patience).await;
     if let Err(why) = &outcome {
         lost(Place::Webhook, events.len());
-        tracing::error!(%why, events = events.len(), "audit events can't be sent");
+        tracing::error!(%why, events = events.len(), "failed to send audit events");
     }
     for done in waiting.into_iter().flatten() {
         // Who does not wait any more has given up.

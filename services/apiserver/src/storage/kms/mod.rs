@@ -131,7 +131,7 @@ impl Kms {
         let outcome =
             self.ask().await.map_err(|why| format!("kmsv2 Provider {} is not healthy, error: {why}", self.name));
         match &outcome {
-            Ok(()) => tracing::debug!(provider = self.name, "the KMS plugin is well"),
+            Ok(()) => tracing::debug!(provider = self.name, "the KMS plugin is healthy"),
             Err(why) => tracing::warn!("{why}"),
         }
         let well = outcome.is_ok();
@@ -170,7 +170,7 @@ impl Kms {
         let secret = Arc::new(Secret::new(true, &seed)?);
         self.remember(source.clone(), Ok(secret.clone()));
         self.current.store(Some(Arc::new(Current { source, secret, until })));
-        tracing::info!(provider = self.name, "values are sealed with a new key of the KMS plugin");
+        tracing::info!(provider = self.name, "encrypting with a new KMS key");
         Ok(())
     }
 

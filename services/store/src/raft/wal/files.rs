@@ -80,7 +80,7 @@ pub(super) fn read_file(
             if !is_last || has_sound(&bytes, at + 1) || !is_cut_off(&bytes, at) {
                 return Err(Error::data(path, format!("log is damaged at byte {at}")));
             }
-            tracing::warn!(file = %path.display(), at, dropped = bytes.len() - at, "dropped a write that was cut off");
+            tracing::warn!(file = %path.display(), at, dropped = bytes.len() - at, "discarded a torn write");
             return truncate(path, at);
         };
         if is_last && at + length == bytes.len() && contents.is_orphaned_purge(&frame, snapshot, number == 1) {
