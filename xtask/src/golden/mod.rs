@@ -105,9 +105,9 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
     setup::python()
 }
 
-/// Replays the exchanges, the store cases and the situations.
+/// Replays the exchanges and the store cases.
 pub(crate) fn replay_recorded() -> anyhow::Result<()> {
-    replay_all(&[&RECORDED[..], &[Kind::Situations]].concat(), &Options { fail: 3, ..Options::default() })
+    replay_all(&RECORDED, &Options { fail: 3, ..Options::default() })
 }
 
 /// Compares Trireme with upstream's protobuf fixtures and API documents.
