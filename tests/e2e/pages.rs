@@ -21,15 +21,13 @@ fn every_service_has_a_page_that_names_its_flags() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Every option of `up` that the README names is there.
 #[test]
-fn the_readme_names_options_of_up() -> anyhow::Result<()> {
-    let readme = std::fs::read_to_string(root().join("README.md"))?;
-    let (_, options) = readme.split_once("\n## Options of `up`\n").context("the options of `up`")?;
-    let options = options.split("\n## ").next().unwrap_or_default();
+fn the_documented_options_of_up_exist() -> anyhow::Result<()> {
+    let page = std::fs::read_to_string(root().join("docs/up.md"))?;
+    let (_, section) = page.split_once("\n## `trireme up`\n").context("the section on `up`")?;
+    let section = section.split("\n## ").next().unwrap_or_default();
     let help = Command::new(trireme_testkit::program()?).args(["up", "--help"]).output()?;
-    let absent = absent(options, &String::from_utf8(help.stdout)?)?;
-    assert_eq!(absent, ["--no-build"], "that one is `cargo xtask up`'s");
+    assert_eq!(absent(section, &String::from_utf8(help.stdout)?)?, [""; 0]);
     Ok(())
 }
 
