@@ -26,10 +26,11 @@ fn nginx_is_pulled_over_https_traced_and_served_on_localhost() -> anyhow::Result
     let stack = Stack::up()?;
     let _registries = Registries::start()?;
     let cli = |line: &str| stack.compose(&["run", "--rm", "-T", "cli", "sh", "-ec", line]);
-    cli("kubectl create deployment nginx --image=public.test/nginx:1
+    // The dry run comes first, so that the newest trace of a Deployment is nginx's.
+    cli("kubectl apply --dry-run=server -f examples/web.yaml
+         kubectl create deployment nginx --image=public.test/nginx:1
          kubectl create service nodeport nginx --tcp=80 --node-port=30080
-         kubectl rollout status deployment/nginx --timeout=90s
-         kubectl apply --dry-run=server -f examples/web.yaml")?;
+         kubectl rollout status deployment/nginx --timeout=90s")?;
 
     let curl = || stdout(Command::new("curl").args(["-fsS", "--noproxy", "*", "-m", "5", "http://127.0.0.1:30080/"]));
     let page = poll::until("nginx's page", TIMEOUT, curl)?;

@@ -7,6 +7,7 @@ use trireme_testkit::{Cluster, Options, poll};
 
 use crate::support::{LONG, items, ready_pods};
 
+/// The volume is of another class than the claim, since a bound volume would be protected too.
 const STORAGE: &str = "
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -16,7 +17,7 @@ spec: {accessModes: [ReadWriteOnce], storageClassName: manual, resources: {reque
 apiVersion: v1
 kind: PersistentVolume
 metadata: {name: disk}
-spec: {accessModes: [ReadWriteOnce], storageClassName: manual, capacity: {storage: 1Gi}, hostPath: {path: /srv/disk}}
+spec: {accessModes: [ReadWriteOnce], storageClassName: unclaimed, capacity: {storage: 1Gi}, hostPath: {path: /srv/disk}}
 ---
 apiVersion: storage.k8s.io/v1
 kind: VolumeAttributesClass

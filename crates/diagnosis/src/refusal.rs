@@ -155,7 +155,7 @@ mod tests {
             ),
             (
                 r#"nodes is forbidden: User "system:anonymous" cannot list resource "nodes" in API group "" at the cluster scope"#,
-                (Component::Authentication, "Anonymous", "without credentials"),
+                (Component::Authentication, "Anonymous", "no valid credentials"),
             ),
             (
                 r#"admission webhook "no.example.com" denied the request: the label team is invalid: must be known"#,
