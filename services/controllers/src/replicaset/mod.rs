@@ -80,10 +80,9 @@ impl<K: Replicated> Reconciler for Replicas<K> {
 impl<K: Replicated> Replicas<K> {
     /// The pods of every set with the same owner: a rollout's old and new sets are judged together.
     fn related(&self, set: &K) -> Vec<Arc<Pod>> {
-        let sets = match owner::controller_of(set.meta()) {
-            Some(reference) => self.sets.by_index(OWNER, &reference.uid),
-            None => return self.pods.by_index(POD_CONTROLLER, set.uid()),
-        };
+        // As in Kubernetes, a set without an owner has none, so its scale-down ignores how Pods are spread over nodes.
+        let Some(reference) = owner::controller_of(set.meta()) else { return Vec::new() };
+        let sets = self.sets.by_index(OWNER, &reference.uid);
         sets.iter().flat_map(|s| self.pods.by_index(POD_CONTROLLER, s.uid())).collect()
     }
 }
