@@ -19,6 +19,7 @@ mod config;
 pub mod conntrack;
 mod entry;
 mod error;
+mod health_check;
 pub mod nft;
 pub mod plan;
 pub mod ruleset;

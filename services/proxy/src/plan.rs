@@ -121,15 +121,15 @@ pub fn base(options: &Options) -> Vec<String> {
                 "ct state new jump cluster-ips-check".to_owned(),
             ],
         ),
-        (
-            "filter-output",
-            hook("filter", "output", "-110"),
-            vec!["ct state new jump service-endpoints-check".to_owned(), "ct state new jump firewall-check".to_owned()],
-        ),
+        ("filter-output", hook("filter", "output", "-110"), vec!["ct state new jump firewall-check".to_owned()]),
+        // After NAT, because with the Local policy this node's own traffic may go to another node's endpoint.
         (
             "filter-output-after-nat",
             hook("filter", "output", "-90"),
-            vec!["ct state new jump cluster-ips-check".to_owned()],
+            vec![
+                "ct state new jump service-endpoints-check".to_owned(),
+                "ct state new jump cluster-ips-check".to_owned(),
+            ],
         ),
         ("nat-prerouting", hook("nat", "prerouting", "-100"), vec!["jump services".to_owned()]),
         ("nat-output", hook("nat", "output", "-100"), vec!["jump services".to_owned()]),

@@ -12,6 +12,7 @@ use trireme_service::tasks::OnPanic;
 use trireme_service::{CancellationToken, Context};
 
 use crate::Args;
+use crate::health_check;
 use crate::nft::{self, Monitor, Seen};
 use crate::plan::Options;
 use crate::sync::{Keeper, Progress, World};
@@ -57,6 +58,13 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let rhythm = Rhythm { shortest: args.nftables_min_sync_period, verify: args.nftables_sync_period };
     let reports = reports(&client, &world, &services, &slices, &tasks);
     let keeper = Keeper::new(options.clone(), world, args.trace_window, progress.clone());
+    let health_checks = health_check::Server {
+        checks: keeper.health_checks(),
+        node_ports: options.node_ports.clone(),
+        progress: progress.clone(),
+        max_lag: 2 * args.nftables_sync_period,
+    };
+    tasks.spawn("health-check-node-ports", health_checks.run());
     let shutdown = context.shutdown.clone();
     tracing::info!(table = options.table, "waiting for Services and EndpointSlices");
     context.tasks.spawn("keeper", OnPanic::Shutdown, async move {

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 use trireme_client::wake::{Reacted, parent};
@@ -14,6 +15,7 @@ use trireme_telemetry::{Kind, SpanExt as _, span};
 
 use crate::Error;
 use crate::conntrack::{self, UdpServices};
+use crate::health_check::{self, Checks};
 use crate::nft;
 use crate::plan::{Options, base, plan};
 use crate::ruleset::{Ruleset, rewrite, update};
@@ -90,6 +92,7 @@ pub struct Keeper {
     /// What the kernel listed after our last change; none: it could not be listed.
     listed: Option<String>,
     udp: UdpServices,
+    health_checks: watch::Sender<Checks>,
     reacted: Reacted,
     pause: Duration,
 }
@@ -107,6 +110,7 @@ impl Keeper {
             present: None,
             listed: None,
             udp: UdpServices::default(),
+            health_checks: watch::Sender::default(),
             reacted: Reacted::default(),
             pause: Duration::ZERO,
         }
@@ -116,6 +120,11 @@ impl Keeper {
     #[must_use]
     pub fn seeing(self, world: World) -> Self {
         Self { world, ..self }
+    }
+
+    /// The health check node ports. They change only after the rules have.
+    pub(crate) fn health_checks(&self) -> watch::Receiver<Checks> {
+        self.health_checks.subscribe()
     }
 
     /// Forgets what the table holds: someone else changed it.
@@ -130,7 +139,8 @@ impl Keeper {
     pub async fn sync(&mut self, wakes: &Wakes) -> Result<usize, Error> {
         let begun = Instant::now();
         let node = self.world.node();
-        let ports = service_ports(&self.world.services.list(), &self.world.slices.list(), &node);
+        let services = self.world.services.list();
+        let ports = service_ports(&services, &self.world.slices.list(), &node);
         let wanted = plan(&ports, &node, &self.options);
         let script = match &self.present {
             Some(present) => update(&self.options.table, present, &wanted),
@@ -157,6 +167,7 @@ impl Keeper {
                 tracing::info!(service_ports = ports.len(), bytes = script.len(), took = ?begun.elapsed(), "rules changed");
             });
         }
+        self.health_checks.send_replace(health_check::plan(&services, &ports, &node, &self.options.node_ports));
         self.clean_connections(UdpServices::new(&ports, &node)).await;
         self.progress.done();
         self.pause = Duration::ZERO;

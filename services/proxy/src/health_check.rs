@@ -1,0 +1,172 @@
+//! Serves each Service's `healthCheckNodePort`, which tells load balancers whether this node has a ready endpoint.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Service;
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use trireme_client::{Object as _, ObjectKey};
+
+use crate::plan::NodePorts;
+use crate::sync::Progress;
+use crate::view::{NodeView, ServicePort};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_REQUEST_BYTES: u64 = 16 * 1024;
+
+/// The checks that match the current rules, by the address to listen on.
+pub(crate) type Checks = BTreeMap<SocketAddr, Check>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Check {
+    service: ObjectKey,
+    local_endpoints: usize,
+}
+
+pub(crate) fn plan(services: &[Arc<Service>], ports: &[ServicePort], node: &NodeView, at: &NodePorts) -> Checks {
+    let addresses = match at {
+        NodePorts::Primary => node.addresses.as_slice(),
+        NodePorts::Within(_) => &[Ipv4Addr::UNSPECIFIED],
+    };
+    let mut checks = Checks::new();
+    for service in services {
+        let number = service.spec.as_ref().and_then(|spec| u16::try_from(spec.health_check_node_port?).ok());
+        let Some(number) = number.filter(|number| *number != 0) else { continue };
+        let key = service.key();
+        let own = ports.iter().filter(|port| port.name.namespace == key.namespace && port.name.service == key.name);
+        let endpoints = own.flat_map(|port| &port.endpoints).filter(|(_, endpoint)| endpoint.local && endpoint.ready);
+        let pods: BTreeSet<Ipv4Addr> = endpoints.map(|((address, _), _)| *address).collect();
+        let check = Check { service: key.clone(), local_endpoints: pods.len() };
+        checks.extend(addresses.iter().map(|address| (SocketAddr::from((*address, number)), check.clone())));
+    }
+    checks
+}
+
+#[derive(Clone)]
+pub(crate) struct Server {
+    pub(crate) checks: watch::Receiver<Checks>,
+    pub(crate) node_ports: NodePorts,
+    pub(crate) progress: Progress,
+    /// The proxy is unhealthy while a change has waited for this long.
+    pub(crate) max_lag: Duration,
+}
+
+impl Server {
+    /// Opens and closes listeners as the checks change.
+    pub(crate) async fn run(mut self) {
+        let mut tasks = JoinSet::new();
+        let mut listeners: BTreeMap<SocketAddr, AbortHandle> = BTreeMap::new();
+        loop {
+            let wanted = self.checks.borrow_and_update().clone();
+            listeners.extract_if(.., |address, _| !wanted.contains_key(address)).for_each(|(_, task)| task.abort());
+            for address in wanted.into_keys() {
+                listeners.entry(address).or_insert_with(|| tasks.spawn(self.clone().listen(address)));
+            }
+            while tasks.try_join_next().is_some() {}
+            if self.checks.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn listen(self, address: SocketAddr) {
+        loop {
+            let Err(error) = self.accept(address).await;
+            tracing::warn!(%address, %error, "failed to serve a health check node port; retrying");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn accept(&self, address: SocketAddr) -> io::Result<std::convert::Infallible> {
+        let listener = TcpListener::bind(address).await?;
+        loop {
+            let (stream, _) = listener.accept().await?;
+            let check = self.checks.borrow().get(&address).cloned();
+            if let Some(check) = check.filter(|_| stream.local_addr().is_ok_and(|local| self.serves(local.ip()))) {
+                let response = response(&check, self.progress.check(self.max_lag).is_ok());
+                tokio::spawn(tokio::time::timeout(REQUEST_TIMEOUT, respond(stream, response)));
+            }
+        }
+    }
+
+    /// Whether `--nodeport-addresses` includes this address of the node.
+    fn serves(&self, local: IpAddr) -> bool {
+        match (&self.node_ports, local) {
+            (NodePorts::Within(ranges), IpAddr::V4(local)) if !ranges.is_empty() => {
+                ranges.iter().any(|range| range.has(local))
+            }
+            _ => true,
+        }
+    }
+}
+
+/// As kube-proxy's, for any path.
+fn response(Check { service, local_endpoints }: &Check, is_proxy_healthy: bool) -> String {
+    let status = if *local_endpoints > 0 && is_proxy_healthy { "200 OK" } else { "503 Service Unavailable" };
+    let body = json!({
+        "service": {"namespace": service.namespace, "name": service.name},
+        "localEndpoints": local_endpoints,
+        "serviceProxyHealthy": is_proxy_healthy,
+    });
+    let body = body.to_string();
+    format!(
+        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nX-Content-Type-Options: nosniff\r\n\
+         X-Load-Balancing-Endpoint-Weight: {local_endpoints}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    )
+}
+
+async fn respond(mut stream: TcpStream, response: String) -> io::Result<()> {
+    // Closing a connection with an unread request would reset it.
+    let mut lines = BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).lines();
+    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
+    stream.write_all(response.as_bytes()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::view::service_ports;
+
+    fn object<T: serde::de::DeserializeOwned>(value: &Value) -> [Arc<T>; 1] {
+        [Arc::new(serde_json::from_slice(value.to_string().as_bytes()).unwrap())]
+    }
+
+    #[test]
+    fn a_check_counts_the_ready_pods_of_this_node() {
+        let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 81}]);
+        let services = object(&json!({
+            "metadata": {"namespace": "default", "name": "web"},
+            "spec": {"clusterIP": "10.96.0.2", "healthCheckNodePort": 30001, "ports": ports},
+        }));
+        let slices = object(&json!({
+            "metadata": {"namespace": "default", "labels": {"kubernetes.io/service-name": "web"}},
+            "addressType": "IPv4",
+            "ports": ports,
+            "endpoints": [
+                {"addresses": ["10.244.0.2"], "nodeName": "a"},
+                {"addresses": ["10.244.0.3"], "nodeName": "a", "conditions": {"ready": false}},
+                {"addresses": ["10.244.1.2"], "nodeName": "b", "conditions": {"ready": false, "serving": true}},
+            ],
+        }));
+        let check = |name: &str| {
+            let node = NodeView { name: name.to_owned(), addresses: vec![[10, 0, 0, 1].into()], ..NodeView::default() };
+            let checks = plan(&services, &service_ports(&services, &slices, &node), &node, &NodePorts::Primary);
+            checks[&SocketAddr::from(([10, 0, 0, 1], 30001))].clone()
+        };
+        assert_eq!((check("a").local_endpoints, check("b").local_endpoints), (1, 0));
+        assert!(response(&check("a"), true).starts_with("HTTP/1.1 200 "));
+        assert!(response(&check("a"), false).starts_with("HTTP/1.1 503 "));
+        assert!(response(&check("b"), true).starts_with("HTTP/1.1 503 "));
+    }
+}
