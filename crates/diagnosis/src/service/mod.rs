@@ -1,16 +1,24 @@
 //! A Service: from its selector over Pods and EndpointSlices to the rules on the nodes and the name in the DNS.
 
 mod endpoints;
+mod load_balancer;
 mod programmed;
 
-use crate::answer::{Answer, Component};
+use crate::answer::Answer;
 use crate::facts::Facts;
 use crate::object::Object;
 
 type Rule = fn(&Facts, &Object) -> Option<Answer>;
 
 /// The steps in their order. An address from outside does not wait for endpoints, so it comes first.
-const STEPS: [Rule; 5] = [balancer, endpoints::selected, endpoints::sliced, programmed::proxies, programmed::names];
+const STEPS: [Rule; 6] = [
+    load_balancer::pending,
+    endpoints::selected,
+    endpoints::sliced,
+    programmed::proxies,
+    programmed::names,
+    load_balancer::port_error,
+];
 
 /// What keeps the Service from being reached.
 pub(crate) fn answer(facts: &Facts, service: &Object) -> Option<Answer> {
@@ -31,19 +39,4 @@ pub(crate) fn behind(facts: &Facts, service: &Object) -> Option<Answer> {
 /// What may be odd about one with which nothing is wrong.
 pub(crate) fn hint(facts: &Facts, service: &Object) -> Option<String> {
     endpoints::odd_port(facts, service)
-}
-
-/// It waits for an address from the cloud.
-fn balancer(facts: &Facts, service: &Object) -> Option<Answer> {
-    if service.text("/spec/type") != "LoadBalancer" || !service.list("/status/loadBalancer/ingress").is_empty() {
-        return None;
-    }
-    let sentence = format!("{service} has no address yet: the cloud controller has not created its load balancer.");
-    let answer = Answer::new(Component::CloudController, "LoadBalancerPending", sentence);
-    let told = facts.event(service, &["SyncLoadBalancerFailed", "CreatingLoadBalancerFailed", "EnsuringLoadBalancer"]);
-    let answer = match told {
-        Some(event) => answer.event(event),
-        None => answer.since(service.created()).field(service, "status.loadBalancer", "{}"),
-    };
-    Some(answer.next("run a cloud controller, or use type NodePort or ClusterIP"))
 }

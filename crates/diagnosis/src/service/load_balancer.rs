@@ -1,0 +1,66 @@
+//! A Service of type LoadBalancer: its address, and the ports that its load balancer reports errors for.
+
+use crate::answer::{Answer, Component};
+use crate::facts::Facts;
+use crate::object::Object;
+
+const PENDING: &str = "LoadBalancerPending";
+/// The service controller puts these before the provider's error.
+const PREFIXES: [&str; 2] = ["Error syncing load balancer: ", "failed to ensure load balancer: "];
+/// Words of the built-in provider's errors, and what to do about each.
+const REMEDIES: [(&str, &str); 3] = [
+    ("is exhausted", "delete a LoadBalancer Service that is not needed, or enlarge --load-balancer-pool"),
+    ("loadBalancerIP", "remove spec.loadBalancerIP, or set it to a free address of the pool"),
+    ("database error", "check the cloud-controller's database; it retries by itself"),
+];
+
+/// The Service has no address.
+pub(super) fn pending(facts: &Facts, service: &Object) -> Option<Answer> {
+    if service.text("/spec/type") != "LoadBalancer" || !service.list("/status/loadBalancer/ingress").is_empty() {
+        return None;
+    }
+    let answer = |cause: &str| {
+        Answer::new(Component::CloudController, PENDING, format!("{service} has no address yet: {cause}."))
+    };
+    if let Some(event) = facts.event(service, &["SyncLoadBalancerFailed", "CreatingLoadBalancerFailed"]) {
+        let cause = PREFIXES.iter().fold(event.note(), |text, prefix| text.strip_prefix(prefix).unwrap_or(text));
+        let remedy = REMEDIES.iter().find(|(words, _)| cause.contains(words));
+        let next = remedy.map_or("correct the Service, or see the cloud-controller's log", |(_, remedy)| remedy);
+        return Some(answer(cause.trim_end_matches('.')).event(event).next(next));
+    }
+    let class = service.text("/spec/loadBalancerClass");
+    if !class.is_empty() {
+        let answer = answer(&format!("no controller of the load balancer class {class} has created its load balancer"));
+        let next = "install that controller, or recreate the Service without spec.loadBalancerClass";
+        return Some(answer.since(service.created()).field(service, "spec.loadBalancerClass", class).next(next));
+    }
+    let answer = answer("the cloud controller has not created its load balancer");
+    Some(match facts.event(service, &["EnsuringLoadBalancer"]) {
+        Some(event) => answer.event(event).next("wait, or see the cloud-controller's log"),
+        None => answer
+            .since(service.created())
+            .field(service, "status.loadBalancer", "{}")
+            .next("run a cloud controller, or use type NodePort or ClusterIP"),
+    })
+}
+
+/// The load balancer exists, but reports an error for a port.
+pub(super) fn port_error(facts: &Facts, service: &Object) -> Option<Answer> {
+    let ingress = service.list("/status/loadBalancer/ingress").iter();
+    let mut ports = ingress.filter_map(|ingress| ingress["ports"].as_array()).flatten();
+    let (port, error) = ports.find_map(|port| Some((port["port"].as_i64()?, port["error"].as_str()?)))?;
+    // Errors are CamelCase, and a provider's own have its domain before them.
+    let reason = error.rsplit('/').next().unwrap_or(error);
+    let answer = |sentence| Answer::new(Component::CloudController, reason, sentence);
+    let answer = match facts.event(service, &[reason]) {
+        Some(event) => {
+            answer(format!("{service} has a problem with its load balancer: {}.", event.note())).event(event)
+        }
+        None => answer(format!("The load balancer of {service} reports {error} for port {port}.")),
+    };
+    let next = match reason {
+        "PortConflict" => "use the load balancer's address, or free the port; an Ingress can share it among Services",
+        _ => "see the cloud-controller's log",
+    };
+    Some(answer.field(service, "status.loadBalancer.ingress[].ports[].error", error).next(next))
+}
