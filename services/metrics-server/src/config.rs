@@ -1,10 +1,10 @@
 //! Flags, named as in upstream's metrics-server.
 
-use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
+use trireme_aggregation::AggregationArgs;
 use trireme_client::ClientArgs;
 use trireme_service::CommonArgs;
 use trireme_service::args::parse_duration;
@@ -32,30 +32,11 @@ pub(crate) struct Args {
     /// Key of --kubelet-client-certificate
     #[arg(long, value_name = "FILE")]
     pub(crate) kubelet_client_key: PathBuf,
-    /// Address to serve the API on
-    #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED))]
-    pub(crate) bind_address: IpAddr,
     /// Port to serve the API on
     #[arg(long, value_name = "PORT", default_value_t = 4443)]
     pub(crate) secure_port: u16,
-    /// Address at which API servers reach this server [default: --bind-address, else the default route's source address]
-    #[arg(long, value_name = "IP")]
-    pub(crate) advertise_address: Option<IpAddr>,
-    /// Serving certificate, valid for trireme-metrics-server.kube-system.svc
-    #[arg(long, value_name = "FILE")]
-    pub(crate) tls_cert_file: PathBuf,
-    /// Key of --tls-cert-file
-    #[arg(long, value_name = "FILE")]
-    pub(crate) tls_private_key_file: PathBuf,
-    /// CA that signs --tls-cert-file; published as the APIServices' caBundle
-    #[arg(long, value_name = "FILE")]
-    pub(crate) tls_ca_file: PathBuf,
-    /// CA that signs the API servers' front proxy certificates
-    #[arg(long, value_name = "FILE")]
-    pub(crate) requestheader_client_ca_file: PathBuf,
-    /// Common names that front proxy certificates may have; any if empty
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
-    pub(crate) requestheader_allowed_names: Vec<String>,
+    #[command(flatten)]
+    pub(crate) aggregation: AggregationArgs,
 }
 
 fn interval(text: &str) -> Result<Duration, String> {

@@ -7,7 +7,6 @@
 //! | `history` | turns consecutive samples into usage; pure |
 //! | `scraper` | the actor that schedules scrapes and owns each node's history |
 //! | `api` | the aggregated API |
-//! | `register` | the Service, EndpointSlice and APIServices |
 //!
 //! Invariants:
 //! - Nodes are scraped independently, and no request waits for a scrape.
@@ -19,7 +18,6 @@ mod config;
 mod history;
 mod kubelet;
 mod objects;
-mod register;
 mod run;
 mod samples;
 mod scraper;
@@ -27,5 +25,3 @@ mod scraper;
 pub use run::main;
 
 const GROUP: &str = "metrics.k8s.io";
-/// The served versions, the preferred one first. Their schemas are identical.
-const VERSIONS: [&str; 2] = ["v1", "v1beta1"];

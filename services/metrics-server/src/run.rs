@@ -1,22 +1,19 @@
 //! The entry point: starts the informers, the scraper and the API, and registers the API until shutdown.
 
-use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1 as core;
-use tokio::net::TcpListener;
+use trireme_aggregation::{FrontProxy, Listener};
 use trireme_client::{ApiResource, Client, Config, Informer, Tasks};
 use trireme_service::health::Scope;
-use trireme_service::tls::{self, Authorities, ClientAuth, Identity};
 use trireme_service::{Context, Harness, complain};
 
-use crate::api::{self, Api, FrontProxy};
+use crate::api::{API_GROUP, Api};
 use crate::config::Args;
 use crate::kubelet::KubeletClient;
 use crate::objects::{Node, Pod};
-use crate::register::Registrar;
 use crate::scraper::Scraper;
 
 const SERVICE: &str = "metrics-server";
@@ -39,20 +36,14 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let pods = pods.fields("status.phase=Running").start(&tasks);
     let api = Api {
         client: client.clone(),
-        front_proxy: FrontProxy::new(&args)?,
+        front_proxy: FrontProxy::new(&args.aggregation)?,
         nodes: nodes.store(),
         pods: pods.store(),
         scraper: Scraper::start(KubeletClient::new(&args)?, nodes.store(), args.metric_resolution),
     };
 
-    let identity = Identity::from_files(&args.tls_cert_file, &args.tls_private_key_file)?;
-    let tls = tls::server_config(&identity, &ClientAuth::Request, &["http/1.1"])?;
-    let address = SocketAddr::new(args.bind_address, args.secure_port);
-    let listener = TcpListener::bind(address).await.with_context(|| format!("failed to listen on {address}"))?;
-    let advertised = trireme_service::reachable_address(args.advertise_address, args.bind_address)
-        .context("found no address at which API servers can reach this server: set --advertise-address")?;
-    let endpoint = SocketAddr::new(advertised, listener.local_addr()?.port());
-    let registrar = Registrar::new(&client, endpoint, Authorities::from_file(&args.tls_ca_file)?);
+    let listener = Listener::bind(&args.aggregation, args.secure_port).await?;
+    let registrar = listener.registrar(&client, &API_GROUP);
 
     let synced = context.health.flag("informer-sync", Scope::Ready);
     let registered = context.health.flag("apiservice", Scope::Ready);
@@ -60,8 +51,8 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let serve = async {
         tokio::join!(nodes.synced(), pods.synced());
         synced.pass();
-        tracing::info!(%endpoint, "serving {}", crate::GROUP);
-        tasks.spawn("api", api::serve(tls::incoming(listener, Some(tls)), api));
+        tracing::info!(endpoint = %listener.endpoint(), "serving {}", crate::GROUP);
+        tasks.spawn("api", listener.serve(api));
         registrar.run(&registered).await;
     };
     context.shutdown.run_until_cancelled(serve).await;

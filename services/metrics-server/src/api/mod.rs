@@ -1,27 +1,31 @@
 //! The aggregated API. Each request is authenticated, parsed, authorized, and then served from the scraper's snapshot.
 
-mod access;
-mod discovery;
 mod render;
 mod request;
-mod server;
 
 use std::sync::Arc;
 
-use http::request::Parts;
 use jiff::Timestamp;
-use serde_json::Value;
+use serde_json::{Value, json};
+use trireme_aggregation::{Access, ApiGroup, FrontProxy, Handler, Request, Response, authorize};
 use trireme_client::{Client, Kept as _, Store};
 use trireme_machinery::status::Status;
 use trireme_service::actor::Address;
-use trireme_service::tls::CertificateDer;
 
-pub(crate) use self::access::FrontProxy;
 use self::render::Metrics;
 use self::request::{Query, Resource, Route};
-pub(crate) use self::server::serve;
+use crate::GROUP;
 use crate::objects::{Node, Pod};
 use crate::scraper::{Scraper, Snapshot};
+
+pub(crate) static API_GROUP: ApiGroup = ApiGroup {
+    server: "metrics-server",
+    name: GROUP,
+    // Their schemas are identical.
+    versions: &["v1", "v1beta1"],
+    resources,
+    static_discovery: false,
+};
 
 pub(crate) struct Api {
     pub(crate) client: Client,
@@ -31,19 +35,26 @@ pub(crate) struct Api {
     pub(crate) scraper: Address<Scraper>,
 }
 
-impl Api {
-    async fn handle(&self, request: &Parts, chain: &[CertificateDer<'_>]) -> Result<Value, Status> {
-        let caller = self.front_proxy.authenticate(chain, &request.headers)?;
-        let route = Route::parse(request)?;
-        access::authorize(&self.client, caller, &route, request.uri.path()).await?;
-        match route {
-            Route::Groups => Ok(discovery::groups()),
-            Route::Group => Ok(discovery::group()),
-            Route::Version(version) => Ok(discovery::resources(version)),
-            Route::Metrics(query) => self.read(&query).await,
+impl Handler for Api {
+    const SPAN: &str = "serve metrics";
+    const REQUESTS_METRIC: &str = "metrics_server_api_requests_total";
+
+    async fn handle(&self, request: Request<'_>) -> Result<Response, Status> {
+        let caller = self.front_proxy.authenticate(&request)?;
+        match Route::parse(&request.head)? {
+            Route::Discovery(document) => {
+                authorize(&self.client, &caller, &Access::Path(request.head.uri.path())).await?;
+                Response::json(&document)
+            }
+            Route::Metrics(query) => {
+                authorize(&self.client, &caller, &query.access()).await?;
+                Response::json(&self.read(&query).await?)
+            }
         }
     }
+}
 
+impl Api {
     async fn read(&self, query: &Query) -> Result<Value, Status> {
         let histories = self.scraper.send(Snapshot).await.map_err(Status::internal)?;
         let now = Timestamp::now();
@@ -73,4 +84,16 @@ fn candidates<K>(store: &Store<K>, query: &Query) -> Vec<Arc<K>> {
         ("", None) => store.list(),
         (namespace, None) => store.in_namespace(namespace),
     }
+}
+
+fn resources() -> Value {
+    json!([Resource::Nodes, Resource::Pods].map(|resource| {
+        json!({
+            "name": resource.plural(),
+            "singularName": "",
+            "namespaced": resource == Resource::Pods,
+            "kind": resource.kind(),
+            "verbs": ["get", "list"],
+        })
+    }))
 }

@@ -3,20 +3,20 @@
 use http::Method;
 use http::header::ACCEPT;
 use http::request::Parts;
-use trireme_machinery::gvk::GroupResource;
+use serde_json::Value;
+use trireme_aggregation::{Access, Path, ResourceAccess, method_not_allowed, parameter};
 use trireme_machinery::status::Status;
 use trireme_machinery::{fields, labels};
 
+use super::API_GROUP;
+use crate::GROUP;
 use crate::objects::Metadata;
-use crate::{GROUP, VERSIONS};
 
 const FIELDS: [&str; 2] = ["metadata.name", "metadata.namespace"];
 
 #[derive(Debug)]
 pub(super) enum Route {
-    Groups,
-    Group,
-    Version(&'static str),
+    Discovery(Value),
     Metrics(Query),
 }
 
@@ -58,16 +58,11 @@ impl Route {
         if request.method != Method::GET {
             return Err(method_not_allowed());
         }
-        let segments: Vec<&str> = request.uri.path().split('/').filter(|segment| !segment.is_empty()).collect();
-        let (version, rest) = match segments.as_slice() {
-            ["apis"] => return Ok(Self::Groups),
-            ["apis", GROUP] => return Ok(Self::Group),
-            ["apis", GROUP, version, rest @ ..] => (version, rest),
-            _ => return Err(Status::unknown_resource()),
+        let (version, segments) = match API_GROUP.parse(request.uri.path())? {
+            Path::Discovery(document) => return Ok(Self::Discovery(document)),
+            Path::Resource { version, segments } => (version, segments),
         };
-        let version = VERSIONS.into_iter().find(|served| served == version).ok_or_else(Status::unknown_resource)?;
-        let (resource, namespace, name) = match *rest {
-            [] => return Ok(Self::Version(version)),
+        let (resource, namespace, name) = match *segments {
             ["nodes"] => (Resource::Nodes, "", None),
             ["nodes", name] => (Resource::Nodes, "", Some(name)),
             ["pods"] => (Resource::Pods, "", None),
@@ -93,13 +88,16 @@ impl Route {
 }
 
 impl Query {
-    pub(super) fn verb(&self) -> &'static str {
-        if self.name.is_some() { "get" } else { "list" }
-    }
-
-    /// The name of the only object that can be returned, or empty. RBAC's `resourceNames` apply to it.
-    pub(super) fn single_name(&self) -> &str {
-        self.name.as_deref().or_else(|| self.fields.requires_exact("metadata.name")).unwrap_or_default()
+    pub(super) fn access(&self) -> Access<'_> {
+        Access::Resource(ResourceAccess {
+            verb: if self.name.is_some() { "get" } else { "list" },
+            group: GROUP,
+            version: self.version,
+            resource: self.resource.plural(),
+            namespace: &self.namespace,
+            // RBAC's `resourceNames` also apply to a list that can return only one object.
+            name: self.name.as_deref().or_else(|| self.fields.requires_exact("metadata.name")).unwrap_or_default(),
+        })
     }
 
     pub(super) fn selects(&self, object: &Metadata) -> bool {
@@ -156,11 +154,6 @@ impl IncludeObject {
     }
 }
 
-fn parameter(request: &Parts, name: &str) -> Option<String> {
-    let mut parameters = url::form_urlencoded::parse(request.uri.query()?.as_bytes());
-    parameters.find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
-}
-
 fn field_selector(text: &str) -> Result<fields::Selector, Status> {
     let selector = fields::Selector::parse(text).map_err(bad_request)?;
     match selector.requirements().iter().find(|requirement| !FIELDS.contains(&requirement.field.as_str())) {
@@ -171,10 +164,6 @@ fn field_selector(text: &str) -> Result<fields::Selector, Status> {
 
 fn bad_request(error: impl ToString) -> Status {
     Status::bad_request(error.to_string())
-}
-
-fn method_not_allowed() -> Status {
-    Status::generic(405, "", &GroupResource::new("", ""), "", "")
 }
 
 #[cfg(test)]
@@ -210,6 +199,20 @@ pub(super) mod tests {
             assert_eq!(route(path, "").unwrap_err().code, code, "{path}");
         }
         assert_eq!(route("/v1/pods", "application/vnd.kubernetes.protobuf").unwrap_err().code, 406);
+    }
+
+    #[test]
+    fn a_list_of_one_name_is_authorized_by_that_name() {
+        let query = query("/v1beta1/namespaces/shop/pods?fieldSelector=metadata.name%3Dweb", "");
+        let expected = ResourceAccess {
+            verb: "list",
+            group: GROUP,
+            version: "v1beta1",
+            resource: "pods",
+            namespace: "shop",
+            name: "web",
+        };
+        assert_eq!(query.access(), Access::Resource(expected));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Registers this server with the aggregator: a Service, its EndpointSlice, and an APIService for each version.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -16,16 +16,18 @@ use trireme_machinery::{conditions, meta};
 use trireme_service::health::Flag;
 use trireme_service::tls::Authorities;
 
-use crate::{GROUP, VERSIONS};
+use crate::ApiGroup;
 
 const NAMESPACE: &str = "kube-system";
-/// Not `metrics-server`, which is the name that upstream's manifests use.
-const NAME: &str = "trireme-metrics-server";
+/// Trireme's API servers serve this annotation's value as the version's discovery document.
+const DISCOVERY_ANNOTATION: &str = "trireme.dev/discovery";
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval until the API is available.
 const RETRY: Duration = Duration::from_millis(250);
 
-pub(crate) struct Registrar {
+/// Keeps a server registered with the aggregator.
+pub struct Registrar {
+    group: &'static ApiGroup,
     endpoint: SocketAddr,
     ca: Authorities,
     services: DynApi,
@@ -43,8 +45,9 @@ enum State {
 }
 
 impl Registrar {
-    pub(crate) fn new(client: &Client, endpoint: SocketAddr, ca: Authorities) -> Self {
+    pub(crate) fn new(client: &Client, group: &'static ApiGroup, endpoint: SocketAddr, ca: Authorities) -> Self {
         Self {
+            group,
             endpoint,
             ca,
             services: client.dynamic(&ApiResource::of::<Service>(), NAMESPACE),
@@ -54,7 +57,7 @@ impl Registrar {
     }
 
     /// Keeps the objects up to date, and reports in `ready` whether the aggregator reaches this server.
-    pub(crate) async fn run(&self, ready: &Flag) {
+    pub async fn run(&self, ready: &Flag) {
         let mut reported = None;
         let mut failures = 0_u32;
         loop {
@@ -68,7 +71,7 @@ impl Registrar {
                 Err(error) => State::Unavailable(format!("failed to register: {error}")),
             };
             if reported.as_ref() != Some(&state) {
-                state.report(ready);
+                state.report(self.group.name, ready);
                 reported = Some(state);
             }
             failures = if ready.get() { 0 } else { failures.saturating_add(1) };
@@ -79,47 +82,70 @@ impl Registrar {
     }
 
     /// Removes the APIServices that point to this server, and its endpoint. The Service stays, with its cluster IP.
-    pub(crate) async fn unregister(&self) -> anyhow::Result<()> {
+    ///
+    /// # Errors
+    /// A request to the API server failed.
+    pub async fn unregister(&self) -> anyhow::Result<()> {
         let unregister = async {
             self.withdraw(&self.read().await?).await?;
-            delete(&self.slices, NAME, &DeleteParams::default()).await
+            delete(&self.slices, &self.group.service(), &DeleteParams::default()).await
         };
         Ok(untraced(unregister).await?)
     }
 
     async fn sync(&self) -> Result<State, Error> {
         let present = self.read().await?;
-        // One server must serve the whole group, or kubectl and the autoscaler would see different metrics.
-        if let Some(foreign) = present.iter().find(|api_service| !is_own(api_service)) {
+        // One server must serve the whole group, or clients of different versions would see different data.
+        if let Some(foreign) = present.iter().find(|api_service| !is_own(self.group, api_service)) {
             self.withdraw(&present).await?;
             return Ok(State::Superseded(meta::name(foreign).to_owned()));
         }
-        apply(&self.services, service(self.endpoint), true).await?;
-        apply(&self.slices, endpoint_slice(self.endpoint), true).await?;
+        self.ensure(&self.services, service(self.group, self.endpoint)).await?;
+        if !self.endpoint.ip().is_loopback() {
+            self.ensure(&self.slices, endpoint_slice(self.group, self.endpoint)).await?;
+        }
         let mut applied = Vec::new();
-        for (version, priority) in VERSIONS.into_iter().zip([200, 100]) {
-            let mut wanted = api_service(version, priority, &self.ca.pem());
+        for (version, priority) in self.group.versions.iter().zip(std::iter::once(200).chain(std::iter::repeat(100))) {
+            let mut wanted = api_service(self.group, version, priority, service_port(self.endpoint), &self.ca.pem());
             // Another server may have registered since the read. Either way that makes the apply conflict.
             let known = present.iter().find(|known| meta::name(known) == meta::name(&wanted));
             if let Some(known) = known {
                 wanted["metadata"]["resourceVersion"] = known["metadata"]["resourceVersion"].clone();
             }
-            applied.push(apply(&self.api_services, wanted, known.is_some()).await?);
+            applied.push(match known {
+                Some(known) if contains(known, &wanted) => known.clone(),
+                _ => self.apply(&self.api_services, wanted, known.is_some()).await?,
+            });
         }
         Ok(availability(&applied))
     }
 
+    /// Reads before it writes: even a write that changes nothing is traced and audited.
+    async fn ensure(&self, api: &DynApi, wanted: Value) -> Result<(), Error> {
+        let present = api.get(meta::name(&wanted)).await;
+        if !present.is_ok_and(|present| contains(present.value(), &wanted)) {
+            self.apply(api, wanted, true).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, api: &DynApi, object: Value, force: bool) -> Result<Value, Error> {
+        let name = meta::name(&object).to_owned();
+        let params = PatchParams { force, ..PatchParams::apply(self.group.service()) };
+        Ok(api.patch(&name, &params, &Patch::Apply(object)).await?.value().clone())
+    }
+
     async fn read(&self) -> Result<Vec<Value>, Error> {
         let mut present = Vec::new();
-        for version in VERSIONS {
-            let api_service = self.api_services.get_opt(&format!("{version}.{GROUP}")).await?;
+        for version in self.group.versions {
+            let api_service = self.api_services.get_opt(&format!("{version}.{}", self.group.name)).await?;
             present.extend(api_service.map(|api_service| api_service.value().clone()));
         }
         Ok(present)
     }
 
     async fn withdraw(&self, present: &[Value]) -> Result<(), Error> {
-        for own in present.iter().filter(|api_service| is_own(api_service)) {
+        for own in present.iter().filter(|api_service| is_own(self.group, api_service)) {
             let resource_version = own["metadata"]["resourceVersion"].as_str().map(str::to_owned);
             let preconditions = Some(Preconditions { uid: None, resource_version });
             delete(&self.api_services, meta::name(own), &DeleteParams { preconditions, ..DeleteParams::default() })
@@ -130,27 +156,22 @@ impl Registrar {
 }
 
 impl State {
-    fn report(&self, ready: &Flag) {
+    fn report(&self, group: &str, ready: &Flag) {
         match self {
             Self::Available => {
-                tracing::info!("{GROUP} is available");
+                tracing::info!("{group} is available");
                 ready.pass();
             }
             Self::Superseded(api_service) => {
-                tracing::info!(api_service, "another server provides {GROUP}; standing by");
+                tracing::info!(api_service, "another server provides {group}; standing by");
                 ready.pass();
             }
             Self::Unavailable(reason) => {
-                tracing::info!(reason, "{GROUP} is not available");
+                tracing::info!(reason, "{group} is not available");
                 ready.fail(reason);
             }
         }
     }
-}
-
-async fn apply(api: &DynApi, object: Value, force: bool) -> Result<Value, Error> {
-    let (name, params) = (meta::name(&object).to_owned(), PatchParams { force, ..PatchParams::apply(NAME) });
-    Ok(api.patch(&name, &params, &Patch::Apply(object)).await?.value().clone())
 }
 
 async fn delete(api: &DynApi, name: &str, params: &DeleteParams) -> Result<(), Error> {
@@ -160,9 +181,21 @@ async fn delete(api: &DynApi, name: &str, params: &DeleteParams) -> Result<(), E
     }
 }
 
-fn is_own(api_service: &Value) -> bool {
+/// Whether `present` has every field of `wanted`, besides any that were defaulted.
+fn contains(present: &Value, wanted: &Value) -> bool {
+    match (present, wanted) {
+        (Value::Object(_), Value::Object(wanted)) => wanted.iter().all(|(key, value)| contains(&present[key], value)),
+        (Value::Array(present), Value::Array(wanted)) => {
+            present.len() == wanted.len()
+                && present.iter().zip(wanted).all(|(present, wanted)| contains(present, wanted))
+        }
+        _ => present == wanted,
+    }
+}
+
+fn is_own(group: &ApiGroup, api_service: &Value) -> bool {
     let service = &api_service["spec"]["service"];
-    service["namespace"] == NAMESPACE && service["name"] == NAME
+    service["namespace"] == NAMESPACE && service["name"] == group.service()
 }
 
 fn availability(api_services: &[Value]) -> State {
@@ -177,41 +210,55 @@ fn family(endpoint: SocketAddr) -> &'static str {
     if endpoint.is_ipv4() { "IPv4" } else { "IPv6" }
 }
 
-fn service(endpoint: SocketAddr) -> Value {
+fn service_port(endpoint: SocketAddr) -> u16 {
+    if endpoint.ip().is_loopback() { endpoint.port() } else { 443 }
+}
+
+/// An EndpointSlice cannot hold a loopback address, so a server on the API server's own host gets an ExternalName Service.
+fn service(group: &ApiGroup, endpoint: SocketAddr) -> Value {
+    let spec = match endpoint.ip() {
+        IpAddr::V4(ip) if ip.is_loopback() => json!({"type": "ExternalName", "externalName": ip.to_string()}),
+        IpAddr::V6(ip) if ip.is_loopback() => json!({"type": "ExternalName", "externalName": "localhost"}),
+        _ => json!({"ports": [{"name": "https", "protocol": "TCP", "port": 443, "targetPort": endpoint.port()}]}),
+    };
     json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": {"name": NAME, "namespace": NAMESPACE},
-        "spec": {"ports": [{"name": "https", "protocol": "TCP", "port": 443, "targetPort": endpoint.port()}]},
+        "metadata": {"name": group.service(), "namespace": NAMESPACE},
+        "spec": spec,
     })
 }
 
-fn endpoint_slice(endpoint: SocketAddr) -> Value {
+fn endpoint_slice(group: &ApiGroup, endpoint: SocketAddr) -> Value {
     let labels = json!({
-        "kubernetes.io/service-name": NAME,
-        "endpointslice.kubernetes.io/managed-by": "metrics-server.trireme.dev",
+        "kubernetes.io/service-name": group.service(),
+        "endpointslice.kubernetes.io/managed-by": format!("{}.trireme.dev", group.server),
     });
     json!({
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
-        "metadata": {"name": NAME, "namespace": NAMESPACE, "labels": labels},
+        "metadata": {"name": group.service(), "namespace": NAMESPACE, "labels": labels},
         "addressType": family(endpoint),
         "endpoints": [{"addresses": [endpoint.ip().to_string()], "conditions": {"ready": true}}],
         "ports": [{"name": "https", "protocol": "TCP", "port": endpoint.port()}],
     })
 }
 
-fn api_service(version: &str, priority: i32, ca: &[u8]) -> Value {
+fn api_service(group: &ApiGroup, version: &str, priority: i32, port: u16, ca: &[u8]) -> Value {
+    let mut metadata = json!({"name": format!("{version}.{}", group.name)});
+    if group.static_discovery {
+        metadata["annotations"] = json!({DISCOVERY_ANNOTATION: group.resource_list(version).to_string()});
+    }
     json!({
         "apiVersion": "apiregistration.k8s.io/v1",
         "kind": "APIService",
-        "metadata": {"name": format!("{version}.{GROUP}")},
+        "metadata": metadata,
         "spec": {
-            "group": GROUP,
+            "group": group.name,
             "version": version,
             "groupPriorityMinimum": 100,
             "versionPriority": priority,
-            "service": {"namespace": NAMESPACE, "name": NAME, "port": 443},
+            "service": {"namespace": NAMESPACE, "name": group.service(), "port": port},
             "caBundle": STANDARD.encode(ca),
         },
     })
@@ -220,21 +267,32 @@ fn api_service(version: &str, priority: i32, ca: &[u8]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::group::tests::GROUP;
 
     #[test]
     fn an_api_service_belongs_to_the_server_that_it_points_to() {
-        let mut object = api_service("v1beta1", 100, b"");
-        assert!(is_own(&object));
+        let mut object = api_service(&GROUP, "v1beta1", 100, 443, b"");
+        assert!(is_own(&GROUP, &object));
         object["spec"]["service"]["name"] = json!("metrics-server");
-        assert!(!is_own(&object));
+        assert!(!is_own(&GROUP, &object));
         object["spec"]["service"] = Value::Null;
-        assert!(!is_own(&object));
+        assert!(!is_own(&GROUP, &object));
+    }
+
+    #[test]
+    fn only_a_difference_in_the_wanted_fields_needs_a_write() {
+        let wanted = service(&GROUP, "10.0.0.1:4443".parse().unwrap());
+        let mut present = wanted.clone();
+        present["spec"]["clusterIP"] = json!("10.96.0.9");
+        assert!(contains(&present, &wanted));
+        present["spec"]["ports"][0]["targetPort"] = json!(1);
+        assert!(!contains(&present, &wanted));
     }
 
     #[test]
     fn every_version_must_be_available() {
         let with_status = |version, status| {
-            let mut object = api_service(version, 100, b"");
+            let mut object = api_service(&GROUP, version, 100, 443, b"");
             object["status"] = json!({"conditions": [{"type": "Available", "status": status, "message": "no route"}]});
             object
         };
