@@ -103,6 +103,7 @@ async fn serve(
         audit,
         health: service.health.clone(),
         delete_workers: config.delete_collection_workers,
+        change_feed: config.enable_change_feed,
     });
 
     let listener = listen(config.rest_address(), config.doors.permit_port_sharing)

@@ -12,6 +12,10 @@ use trireme_service::tls::{Identity, client_config_with, insecure_client_config}
 use crate::outbound::service::ServiceReference;
 use crate::outbound::trust;
 
+/// Holds the server's `APIResourceList`. API servers then serve it themselves, so an outage of that server cannot fail
+/// discovery, and with it namespace deletion and garbage collection.
+const DISCOVERY_ANNOTATION: &str = "trireme.dev/discovery";
+
 /// A server that answers for a group and version.
 pub(crate) struct Server {
     /// The APIService's name.
@@ -28,6 +32,8 @@ pub(crate) struct Server {
     pub(crate) service: ServiceReference,
     /// Whether it is known to answer.
     pub(crate) available: bool,
+    /// The resources that the APIService declares, if it does.
+    pub(crate) discovery: Option<Value>,
     /// All that the APIService says.
     pub(crate) spec: Value,
     /// How it is spoken to, or why it can't be.
@@ -49,6 +55,7 @@ impl Server {
             group_priority: spec["groupPriorityMinimum"].as_i64().unwrap_or_default(),
             version_priority: spec["versionPriority"].as_i64().unwrap_or_default(),
             available: conditions::holds(api_service, "Available"),
+            discovery: declared_resources(api_service),
             tls: tls(spec, identity),
             spec: spec.clone(),
             service,
@@ -57,7 +64,8 @@ impl Server {
 
     /// Whether both say the same: all else follows from these.
     pub(super) fn is(&self, other: &Self) -> bool {
-        self.name == other.name && self.available == other.available && self.spec == other.spec
+        (&self.name, self.available, &self.spec, &self.discovery)
+            == (&other.name, other.available, &other.spec, &other.discovery)
     }
 
     /// The path of its group and version.
@@ -65,6 +73,11 @@ impl Server {
     pub(crate) fn path(&self) -> String {
         gvk::path(&self.group, &self.version)
     }
+}
+
+fn declared_resources(api_service: &Value) -> Option<Value> {
+    let list: Value = serde_json::from_str(meta::annotation(api_service, DISCOVERY_ANNOTATION)?).ok()?;
+    (list["kind"] == "APIResourceList" && list["resources"].is_array()).then_some(list)
 }
 
 fn tls(spec: &Value, identity: Option<&Identity>) -> Result<Arc<ClientConfig>, String> {

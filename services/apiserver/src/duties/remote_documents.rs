@@ -129,9 +129,10 @@ impl Asker {
 
     /// What a server says now, or has said before.
     async fn read(&self, server: &Server, before: Option<&Arc<Remote>>) -> Remote {
-        let entry = match server.available {
-            true => self.resources(server).await,
-            false => Err("service unavailable".to_owned()),
+        let entry = match &server.discovery {
+            Some(list) => Ok(json!({"resources": entries::converted(list)})),
+            None if server.available => self.resources(server).await,
+            None => Err("service unavailable".to_owned()),
         };
         if let Err(why) = &entry {
             tracing::debug!(api_service = server.name, why, "failed to fetch an aggregated API's discovery document");
@@ -148,7 +149,7 @@ impl Asker {
             specification: before.and_then(|before| before.specification.clone()),
             etag: before.map(|before| before.etag.clone()).unwrap_or_default(),
         };
-        if fresh {
+        if fresh && server.available {
             self.document(server, &mut remote).await;
             self.specification(server, &mut remote).await;
         }

@@ -45,6 +45,7 @@ pub(crate) struct Door {
 
 struct Service {
     engine: Engine,
+    shutdown: CancellationToken,
 }
 
 // === impl Door ===
@@ -60,7 +61,7 @@ impl Door {
         let mut incoming = tls::incoming(self.listener, Some(self.tls));
         let (doors, inboxes): (Vec<_>, Vec<_>) = (0..LIVES).map(|_| mpsc::channel(1)).unzip();
         let servers = lives().into_iter().zip(inboxes).map(|(life, inbox)| {
-            let service = ResourcesServer::new(Service { engine: self.engine.clone() })
+            let service = ResourcesServer::new(Service { engine: self.engine.clone(), shutdown: shutdown.clone() })
                 .max_decoding_message_size(MAX_REQUEST)
                 .max_encoding_message_size(usize::MAX);
             tonic::transport::Server::builder()
@@ -158,7 +159,9 @@ impl Resources for Service {
     async fn watch(&self, call: Request<Streaming<api::WatchRequest>>) -> Reply<Self::WatchStream> {
         let caller = Caller::of(call.metadata(), call.extensions(), &self.engine);
         let events = watch::serve(self.engine.clone(), caller, call.into_inner());
-        Ok(Response::new(Box::pin(ReceiverStream::new(events))))
+        // An open stream would keep its client on this server, whose cache has stopped, until the process exits.
+        let events = ReceiverStream::new(events).take_until(self.shutdown.clone().cancelled_owned());
+        Ok(Response::new(Box::pin(events)))
     }
 }
 

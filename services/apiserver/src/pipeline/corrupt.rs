@@ -39,7 +39,9 @@ impl Engine {
         if !dry_run {
             let cause = self.cause(context, None, None);
             let change = Change { key: key.clone(), expected: Some(found.mod_revision), value: None, lease: 0, cause };
-            let Outcome::Written(revision) = self.transact(context, &Transaction::of(change)).await? else {
+            let mut transaction = Transaction::of(change);
+            self.attribute(&mut transaction, context, cause);
+            let Outcome::Written(revision) = self.transact(context, &transaction).await? else {
                 return Err(conflict("the object has been modified"));
             };
             context.wrote(revision);

@@ -11,7 +11,6 @@ use trireme_machinery::{go, names};
 use trireme_service::pages;
 
 use super::apply::{self, Configuration};
-use super::component_status;
 use super::delete::{self, Deleted};
 use super::engine::{Engine, Target, method_not_allowed};
 use super::grace;
@@ -20,6 +19,7 @@ use super::patch::{self, Patch};
 use super::scale::{self, SCALE};
 use super::update::{Change, Put, check_place};
 use super::{Answer, ObjectAnswer, ObjectBody};
+use super::{change_feed, component_status};
 use crate::contract::{Body, Context, RawAnswer, Request};
 use crate::input::decode;
 use crate::input::delete_options::DeleteOptions;
@@ -42,6 +42,9 @@ impl Engine {
                 "another API server answers",
                 "",
             ));
+        }
+        if info.group == change_feed::GROUP {
+            return Box::pin(self.read_change_feed(context, request)).await;
         }
         let target = self.target(info)?;
         if let Some(warning) = &target.kind.deprecation {

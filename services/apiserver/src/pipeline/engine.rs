@@ -60,6 +60,8 @@ pub(crate) struct Inner {
     pub(crate) health: Health,
     /// How many objects of a collection are deleted at a time.
     pub(crate) delete_workers: usize,
+    /// Whether writes are attributed and the change feed is served.
+    pub(crate) change_feed: bool,
     /// Since when there is a server, and for how long `/livez` takes what begins with it for done.
     pub(super) begun: Instant,
     pub(super) livez_grace: Duration,
@@ -117,6 +119,8 @@ pub(crate) struct Foundation {
     pub(crate) health: Health,
     /// How many objects of a collection are deleted at a time.
     pub(crate) delete_workers: usize,
+    /// Whether writes are attributed and the change feed is served.
+    pub(crate) change_feed: bool,
 }
 
 /// Where an object is, or where a kind's objects are.
@@ -152,6 +156,7 @@ impl Engine {
                 audit: foundation.audit,
                 health: foundation.health,
                 delete_workers: foundation.delete_workers.max(1),
+                change_feed: foundation.change_feed,
                 begun: Instant::now(),
                 livez_grace: foundation.livez_grace,
                 roles: Roles::default(),

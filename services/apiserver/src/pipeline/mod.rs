@@ -7,6 +7,7 @@
 mod apply;
 pub(crate) mod audit;
 mod causes;
+mod change_feed;
 mod component_status;
 mod corrupt;
 mod create;

@@ -110,6 +110,7 @@ impl Engine {
         for companion in write.companions {
             transaction.changes.push(self.companion(context, companion, cause.as_ref())?);
         }
+        self.attribute(&mut transaction, context, cause);
         if let Some(fence) = &context.fence {
             self.check_shard(context, fence, write).await?;
             transaction.fence_key = self.claim_key(fence);

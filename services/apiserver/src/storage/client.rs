@@ -19,6 +19,7 @@ use trireme_proto::etcdserverpb::watch_client::WatchClient;
 use trireme_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use trireme_proto::mvccpb::KeyValue;
 use trireme_proto::store::v1::store_client::StoreClient;
+use trireme_proto::store::v1::{ReadIndexRequest, ReadIndexResponse};
 use trireme_telemetry::Hop;
 use trireme_telemetry::grpc::{ClientTrace, ClientTraceService};
 
@@ -181,6 +182,18 @@ impl Client {
             self.cluster.store(header.cluster_id, Ordering::Relaxed);
         }
         Ok(answered.answer)
+    }
+
+    /// The store's identity and its linearizable revision; None for etcd, which has no such call.
+    pub(crate) async fn read_index(&self, deadline: Instant) -> Result<Option<ReadIndexResponse>, Error> {
+        let asked = |mut member: Member| async move {
+            match member.store.read_index(ReadIndexRequest {}).await {
+                Ok(answer) => Ok(answer.map(Some)),
+                Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(None)),
+                Err(status) => Err(status),
+            }
+        };
+        Ok(self.call(deadline, asked).await?.answer)
     }
 
     /// The id of the store's cluster; 0 before the store was first read.

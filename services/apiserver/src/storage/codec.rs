@@ -198,7 +198,7 @@ pub(crate) fn at_revision(last: &Stored, revision: i64, cause: Option<Arc<Cause>
 }
 
 /// The body of a [`Stored`], and where the managed fields are in it: they are the last of the metadata.
-fn print(metadata: &Parts<'_>, revision: i64, parts: &Parts<'_>) -> (Bytes, Range<usize>) {
+pub(super) fn print(metadata: &Parts<'_>, revision: i64, parts: &Parts<'_>) -> (Bytes, Range<usize>) {
     let mut body = Vec::with_capacity(BEGINNING.len() + parts.length() + 24);
     body.extend_from_slice(BEGINNING.as_bytes());
     body.extend_from_slice(revision.to_string().as_bytes());
@@ -221,7 +221,7 @@ fn print(metadata: &Parts<'_>, revision: i64, parts: &Parts<'_>) -> (Bytes, Rang
 }
 
 /// Appends a member of an object that has one already.
-fn push(body: &mut Vec<u8>, name: &str, value: &str) {
+pub(super) fn push(body: &mut Vec<u8>, name: &str, value: &str) {
     body.push(b',');
     body.extend_from_slice(Value::from(name).to_string().as_bytes());
     body.push(b':');

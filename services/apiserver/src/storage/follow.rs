@@ -75,7 +75,7 @@ pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) 
             },
             Some(last) => {
                 let before = *last;
-                let result = watch(&client, last, i64::MAX, &feed).await;
+                let result = watch(&client, last, i64::MAX, Versions::New, &feed).await;
                 if *last > before {
                     pause = Pause::default();
                 }
@@ -141,14 +141,29 @@ pub(super) async fn list(client: &Client, root: &str, feed: &mpsc::Sender<Feed>)
     Ok(Listed { revision, target })
 }
 
+/// The versions of a key that an event carries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Versions {
+    New,
+    /// The previous version too.
+    Both,
+}
+
 /// Gives the cache every revision behind `last` as the store's Watch tells it, up to `until`; `last` moves along.
-pub(super) async fn watch(client: &Client, last: &mut i64, until: i64, feed: &mpsc::Sender<Feed>) -> Result<(), Error> {
+pub(super) async fn watch(
+    client: &Client,
+    last: &mut i64,
+    until: i64,
+    versions: Versions,
+    feed: &mpsc::Sender<Feed>,
+) -> Result<(), Error> {
     let create = WatchCreateRequest {
         key: Bytes::from_static(b"\0"),
         range_end: Bytes::from_static(b"\0"),
         start_revision: *last + 1,
         progress_notify: true,
         fragment: true,
+        prev_kv: versions == Versions::Both,
         ..WatchCreateRequest::default()
     };
     let (requests, outgoing) = mpsc::channel(4);

@@ -5,12 +5,10 @@
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
-use tonic::Code;
 use trireme_bus::{Bus, Hint, Missing, Position, Sequence, Subscriber, Verdict};
-use trireme_proto::store::v1::{ReadIndexRequest, ReadIndexResponse};
+use trireme_proto::store::v1::ReadIndexResponse;
 
 use super::Client;
-use super::client::Member;
 use super::follow::{self, Feed, PATIENCE, Pause, stopped};
 use crate::error::Error;
 
@@ -127,7 +125,7 @@ impl Follower {
         let mut last = sequence.revision();
         let mut pause = Pause::default();
         while last < to {
-            match follow::watch(&self.client, &mut last, to, &self.feed).await {
+            match follow::watch(&self.client, &mut last, to, follow::Versions::New, &self.feed).await {
                 Ok(()) => {}
                 Err(error @ (Error::Compacted | Error::Stopped(_))) => return Err(error),
                 Err(error) => {
@@ -149,7 +147,7 @@ impl Follower {
         loop {
             // A watch that is dropped has counted only what it handed on.
             let broken = {
-                let watching = follow::watch(&self.client, &mut last, i64::MAX, &self.feed);
+                let watching = follow::watch(&self.client, &mut last, i64::MAX, follow::Versions::New, &self.feed);
                 tokio::pin!(watching);
                 loop {
                     tokio::select! {
@@ -188,13 +186,6 @@ impl Follower {
 
     /// Which cluster this is; None for a stock etcd.
     async fn ask(&self) -> Result<Option<ReadIndexResponse>, Error> {
-        let asked = |mut member: Member| async move {
-            match member.store.read_index(ReadIndexRequest {}).await {
-                Ok(answer) => Ok(answer.map(Some)),
-                Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(None)),
-                Err(status) => Err(status),
-            }
-        };
-        Ok(self.client.call(Instant::now() + PATIENCE, asked).await?.answer)
+        self.client.read_index(Instant::now() + PATIENCE).await
     }
 }

@@ -8,13 +8,16 @@
 //! - [`txn`]: the one way to write: a transaction that compares the versions it was computed from and, for a fenced
 //!   writer, its claim. Outcomes of repeated attempts are told apart, so a write happens once.
 //! - [`causes`]: the trace context beside a version, on the wire.
+//! - [`author`], [`changes`]: the user of each write, and the change feed that reports it.
 //! - [`leases`]: leases of the store for what expires (Events).
 //! - [`read_index`]: one question at a time for the revision that a linearizable read has to see.
 //! - [`follow`]: the feed of the watch cache out of the store's own Watch.
 //! - [`hints`]: the same feed out of the bus, with its gaps read from the store.
 //! - [`compactor`]: drops old revisions, one replica at a time.
 
+pub(crate) mod author;
 pub(crate) mod causes;
+pub(crate) mod changes;
 pub(crate) mod client;
 pub(crate) mod codec;
 pub(crate) mod compactor;

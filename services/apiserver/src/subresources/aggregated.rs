@@ -53,6 +53,12 @@ impl Subresources {
         asked: &HttpRequest,
         rest: &Rest,
     ) -> Result<HttpResponse, Status> {
+        if let Some(list) = &server.discovery
+            && context.info.verb == "get"
+            && asked.path().trim_end_matches('/') == server.path()
+        {
+            return Ok(HttpResponse::Ok().json(list));
+        }
         let unavailable = || Status::service_unavailable("service unavailable");
         if !server.available {
             return Err(unavailable());

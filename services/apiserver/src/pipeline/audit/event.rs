@@ -53,6 +53,9 @@ pub(super) fn answered(
     if let Some(trace) = context.trace.own() {
         annotations.insert("trireme.dev/trace-id".to_owned(), json!(trace.trace_id().to_string()));
     }
+    if context.written() > 0 {
+        annotations.insert("trireme.dev/revision".to_owned(), json!(context.written().to_string()));
+    }
     event["annotations"] = Value::Object(annotations);
     if let Some(behind) = &context.impersonator {
         event["impersonatedUser"] = json!(context.user);

@@ -22,7 +22,7 @@ use crate::error::{Error, ValueError};
 use cipher::Cipher;
 
 /// What every sealed value begins with.
-const SEALED: &[u8] = b"k8s:enc:";
+pub(super) const SEALED: &[u8] = b"k8s:enc:";
 
 /// Which resources are sealed, and with what.
 #[derive(Clone, Default)]

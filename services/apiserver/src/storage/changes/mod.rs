@@ -1,0 +1,151 @@
+//! The change feed: the store's log of all resources, in order, for a consumer that keeps its own cursor.
+//!
+//! It reads the store rather than the watch cache, so it reaches back to the last compaction on any API server.
+//!
+//! | module | concern |
+//! |---|---|
+//! | [`entry`] | turns a stored version into an entry of the feed |
+//! | [`redact`] | removes confidential values before they leave the API server |
+
+mod entry;
+mod redact;
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use trireme_proto::mvccpb::{Event, KeyValue};
+
+pub(crate) use self::entry::Decoder;
+use self::entry::Entry;
+use super::client::{self, Client};
+use super::follow::{self, Feed, Versions};
+use super::{author, compactor};
+use crate::error::Error;
+
+/// A page of the log ends with the revision that takes it past this size.
+const PAGE_BYTES: usize = 2 << 20;
+/// Keys per page of a snapshot.
+const SNAPSHOT_KEYS: i64 = 250;
+
+/// A part of the log, or of a snapshot.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Page {
+    /// Identifies the store's history. Revisions of different stores cannot be compared.
+    store: String,
+    /// The last revision that the page covers, or the revision of the snapshot.
+    revision: i64,
+    /// The time at which `revision` was current, or of the latest write in a snapshot's page. 0 if unknown.
+    time_micros: i64,
+    /// Whether another page follows at once.
+    more: bool,
+    /// The key after which a snapshot continues.
+    #[serde(rename = "continue", skip_serializing_if = "String::is_empty")]
+    continue_key: String,
+    items: Vec<Entry>,
+}
+
+/// Reads pages for one request.
+pub(crate) struct Reader<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) decoder: Decoder<'a>,
+    pub(crate) deadline: Instant,
+}
+
+impl Reader<'_> {
+    /// The changes that follow a revision of `store`. An empty `store` stands for the present one.
+    pub(crate) async fn changes(&self, store: &str, after: i64) -> Result<Page, Error> {
+        let now = jiff::Timestamp::now().as_microsecond();
+        let (current, head) = self.head().await?;
+        if after > head || !(store.is_empty() || store == current) {
+            return Err(Error::Compacted);
+        }
+        // A new store is at revision 1, which has no events.
+        let mut page = Page { store: current, revision: after.max(1), ..Page::default() };
+        if page.revision < head {
+            let mut last = page.revision;
+            let (sender, steps) = mpsc::channel(64);
+            let watch = async move { follow::watch(self.client, &mut last, head, Versions::Both, &sender).await };
+            match tokio::join!(watch, self.fill(&mut page, steps)).0 {
+                // `fill` drops its receiver when the page is full.
+                Ok(()) | Err(Error::Stopped(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        page.more = page.revision < head;
+        if !page.more {
+            page.time_micros = page.time_micros.max(now);
+        }
+        Ok(page)
+    }
+
+    async fn fill(&self, page: &mut Page, mut steps: mpsc::Receiver<Feed>) {
+        let mut bytes = 0;
+        while bytes < PAGE_BYTES
+            && let Some(step) = steps.recv().await
+        {
+            let Feed::Revision { revision, events } = step else { continue };
+            let author = author_of(&events);
+            for event in &events {
+                let Some(version) = &event.kv else { continue };
+                bytes += version.value.len();
+                page.time_micros = page.time_micros.max(written_at(version));
+                page.items.extend(self.decoder.event(event, author).await);
+            }
+            page.revision = revision;
+        }
+    }
+
+    /// A page of all objects at a revision. Revision 0 selects the oldest one that can still be read, from which the log
+    /// continues.
+    pub(crate) async fn snapshot(&self, revision: i64, after: &str) -> Result<Page, Error> {
+        let (store, head) = self.head().await?;
+        if revision > 0 {
+            return self.objects(store, revision, after).await;
+        }
+        let oldest = compactor::compacted(self.client, self.deadline).await?.clamp(1, head.max(1));
+        match self.objects(store.clone(), oldest, after).await {
+            // The store was compacted further than the API servers know, as it is after a restore.
+            Err(Error::Compacted) => self.objects(store, head, after).await,
+            result => result,
+        }
+    }
+
+    async fn objects(&self, store: String, revision: i64, after: &str) -> Result<Page, Error> {
+        let prefix = format!("{}/", self.decoder.root);
+        if !after.is_empty() && !after.starts_with(&prefix) {
+            return Err(Error::Compacted);
+        }
+        let range = client::Page { after, limit: SNAPSHOT_KEYS, revision };
+        let response = self.client.page(&prefix, range, self.deadline).await?;
+        let mut page = Page { store, revision, more: response.more, ..Page::default() };
+        for version in &response.kvs {
+            page.time_micros = page.time_micros.max(written_at(version));
+            page.items.extend(self.decoder.existing(version).await);
+        }
+        if let Some(last) = response.kvs.last().filter(|_| response.more) {
+            page.continue_key = String::from_utf8_lossy(&last.key).into_owned();
+        }
+        Ok(page)
+    }
+
+    /// The store's identity, and a revision that includes every acknowledged write.
+    async fn head(&self) -> Result<(String, i64), Error> {
+        if let Some(index) = self.client.read_index(self.deadline).await? {
+            return Ok((format!("{:x}/{}", index.cluster_id, index.incarnation), index.revision));
+        }
+        let (_, revision) = self.client.get(compactor::KEY, self.deadline).await?;
+        Ok((format!("{:x}", self.client.cluster_id()), revision))
+    }
+}
+
+fn author_of(events: &[Event]) -> Option<&RawValue> {
+    let mut versions = events.iter().filter_map(|event| event.kv.as_ref());
+    serde_json::from_slice(&versions.rfind(|version| version.key == author::KEY)?.value).ok()
+}
+
+/// The time of a write in microseconds; 0 on etcd, which stores none.
+fn written_at(version: &KeyValue) -> i64 {
+    version.cause.as_ref().map_or(0, |cause| cause.cause_unix_nanos / 1000)
+}
