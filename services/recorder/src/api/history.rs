@@ -1,0 +1,117 @@
+//! Serves the history of an object to a caller who may read that object.
+
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use serde_json::Value;
+use tracing::Instrument as _;
+use trireme_aggregation::{Access, ResourceAccess, authorize};
+use trireme_machinery::codec::deep;
+use trireme_machinery::status::Status;
+use trireme_service::access::Caller;
+use trireme_telemetry::span;
+
+use super::Api;
+use super::request::HistoryQuery;
+use crate::db::{self, ChangeRow, EventTarget, Key, Table};
+use crate::diff;
+use crate::follower::CatchUp;
+use crate::model::{Action, Change, Event, History};
+
+/// How long a query waits for the latest writes to be recorded, before it responds without them.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Api {
+    pub(super) async fn history(&self, caller: &Caller, query: &HistoryQuery) -> Result<History, Status> {
+        self.authorize_object(caller, query).await?;
+        let catch_up = tokio::time::timeout(CATCH_UP_TIMEOUT, self.follower.send(CatchUp(Instant::now())));
+        let mut history = History::default();
+        if catch_up.instrument(span("catch up").start()).await != Ok(Ok(true)) {
+            history.recorded_until = Some(db::timestamp(self.db.cursor().await?.position.time_micros));
+        }
+
+        let key = Key::new(&query.resource, &query.namespace, &query.name);
+        let changes = self.db.changes(&key, query.filter, self.jaeger_url.as_deref());
+        let (rows, more) = changes.instrument(span("query changes").start()).await?;
+        history.pruned_until = self.db.pruned_until(Table::Changes).await?;
+        if let Some(at) = query.filter.until {
+            history.object = rows.first().and_then(|row| parse(&row.object));
+            history.gaps = self.db.gaps(Table::Changes, Some(at), Some(at)).await?;
+        } else {
+            let oldest = rows.last();
+            history.continue_token = oldest.filter(|_| more).map(|row| row.seq.to_string());
+            // A gap before the object was created hides nothing about it.
+            let since = oldest.filter(|row| more || row.action == Action::Created).map(|row| row.origin.time);
+            history.gaps = self.db.gaps(Table::Changes, since, None).await?;
+            history.events = self.events(caller, query, &rows).await?;
+            if let Some(events) = &mut history.events {
+                events.retain(|event| since.is_none_or(|since| event.origin.time >= since));
+            }
+        }
+        let changes = tokio::task::spawn_blocking(|| rows.into_iter().rev().map(change).collect());
+        history.changes = changes.await.map_err(Status::internal)?;
+        Ok(history)
+    }
+
+    /// Either `get` or `list` lets a user read an object.
+    async fn authorize_object(&self, caller: &Caller, query: &HistoryQuery) -> Result<(), Status> {
+        let (resource, group) = split_resource(&query.resource);
+        // A Namespace counts as being in itself, as it does in the API server.
+        let namespace = if query.resource == "namespaces" { &query.name } else { &query.namespace };
+        let get = ResourceAccess { verb: "get", group, version: "*", resource, namespace, name: &query.name };
+        let Err(denial) = authorize(&self.client, caller, &Access::Resource(get)).await else { return Ok(()) };
+        let list = ResourceAccess { verb: "list", namespace: &query.namespace, ..get };
+        authorize(&self.client, caller, &Access::Resource(list)).await.map_err(|_| denial)
+    }
+
+    /// None if the caller may not list the Events.
+    async fn events(
+        &self,
+        caller: &Caller,
+        query: &HistoryQuery,
+        rows: &[ChangeRow],
+    ) -> Result<Option<Vec<Event>>, Status> {
+        // Events about cluster-scoped objects are in the default namespace.
+        let namespace = if query.namespace.is_empty() { "default" } else { &query.namespace };
+        let list =
+            ResourceAccess { verb: "list", version: "v1", resource: "events", namespace, ..ResourceAccess::default() };
+        match authorize(&self.client, caller, &Access::Resource(list)).await {
+            Err(status) if status.code == 403 => return Ok(None),
+            result => result?,
+        }
+        let Some(kind) = rows.iter().flat_map(|row| [&row.object, &row.previous]).find_map(|json| kind(json)) else {
+            return Ok(Some(Vec::new()));
+        };
+        let target =
+            EventTarget { namespace, group: split_resource(&query.resource).1, kind: &kind, name: &query.name };
+        Ok(Some(self.db.events(&target, self.jaeger_url.as_deref()).await?))
+    }
+}
+
+fn change(row: ChangeRow) -> Change {
+    let (fields, diff) = match (row.action, parse(&row.previous), parse(&row.object)) {
+        // Retention has deleted the previous version.
+        (_, _, None) | (Action::Updated, None, _) => Default::default(),
+        (Action::Created, _, Some(object)) => diff::compare(None, object),
+        (_, previous, Some(object)) => diff::compare(previous, object),
+    };
+    let ChangeRow { action, revision, uid, origin, status_only, .. } = row;
+    Change { action, revision, uid, origin, status_only, fields, diff }
+}
+
+/// The plural and the group.
+fn split_resource(resource: &str) -> (&str, &str) {
+    resource.split_once('.').unwrap_or((resource, ""))
+}
+
+fn parse(json: &str) -> Option<Value> {
+    deep::from_slice(json.as_bytes()).ok()
+}
+
+fn kind(json: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Typed {
+        kind: String,
+    }
+    serde_json::from_str::<Typed>(json).ok().map(|typed| typed.kind)
+}

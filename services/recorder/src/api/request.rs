@@ -1,0 +1,143 @@
+//! Parses a request's path and query.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use http::Method;
+use http::request::Parts;
+use jiff::Timestamp;
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use trireme_aggregation::{Path, method_not_allowed, parameter};
+use trireme_machinery::status::Status;
+
+use super::API_GROUP;
+use crate::db::{AuditFilter, ChangeFilter};
+use crate::model::{AUDIT_LOG, AUDIT_LOGS, HISTORIES};
+
+const DEFAULT_LIMIT: usize = 50;
+/// Larger limits are reduced to these.
+const MAX_CHANGES: usize = 200;
+const MAX_AUDIT_RECORDS: usize = 10_000;
+
+#[derive(Debug)]
+pub(super) enum Route {
+    Discovery(Value),
+    History(HistoryQuery),
+    AuditLog(AuditFilter),
+}
+
+#[derive(Debug)]
+pub(super) struct HistoryQuery {
+    /// As in `deployments.apps`.
+    pub(super) resource: String,
+    pub(super) namespace: String,
+    pub(super) name: String,
+    /// Its `until` is the `at` parameter.
+    pub(super) filter: ChangeFilter,
+}
+
+impl Route {
+    pub(super) fn parse(request: &Parts) -> Result<Self, Status> {
+        if request.method != Method::GET {
+            return Err(method_not_allowed());
+        }
+        let segments = match API_GROUP.parse(request.uri.path())? {
+            Path::Discovery(document) => return Ok(Self::Discovery(document)),
+            Path::Resource { segments, .. } => segments,
+        };
+        let (namespace, rest) = match segments.as_slice() {
+            ["namespaces", namespace, rest @ ..] => (Some(decode(namespace)), rest),
+            rest => (None, rest),
+        };
+        match *rest {
+            [HISTORIES, name] => history(request, namespace.unwrap_or_default(), &decode(name)).map(Self::History),
+            [AUDIT_LOGS, AUDIT_LOG] => audit_filter(request, namespace).map(Self::AuditLog),
+            [HISTORIES | AUDIT_LOGS] => Err(method_not_allowed()),
+            _ => Err(Status::unknown_resource()),
+        }
+    }
+}
+
+fn history(request: &Parts, namespace: String, name: &str) -> Result<HistoryQuery, Status> {
+    let parts = name.split_once(':').filter(|(resource, name)| !resource.is_empty() && !name.is_empty());
+    let (resource, name) = parts.ok_or_else(|| {
+        Status::bad_request(format!("invalid name {name:?}: expected RESOURCE:NAME, as in deployments.apps:web"))
+    })?;
+    let filter = match parsed::<Timestamp>(request, "at")? {
+        Some(at) => ChangeFilter { limit: 1, until: Some(at), ..ChangeFilter::default() },
+        None => ChangeFilter {
+            limit: limit(request, MAX_CHANGES)?,
+            before_seq: parsed(request, "continue")?,
+            skip_status: parsed(request, "skipStatus")?.unwrap_or(false),
+            until: None,
+        },
+    };
+    Ok(HistoryQuery { resource: resource.to_owned(), namespace, name: name.to_owned(), filter })
+}
+
+fn audit_filter(request: &Parts, namespace: Option<String>) -> Result<AuditFilter, Status> {
+    Ok(AuditFilter {
+        user: parsed(request, "user")?,
+        verb: parsed(request, "verb")?,
+        resource: parsed(request, "resource")?,
+        namespace,
+        name: parsed(request, "name")?,
+        since: parsed(request, "since")?,
+        until: parsed(request, "until")?,
+        limit: limit(request, MAX_AUDIT_RECORDS)?,
+    })
+}
+
+/// As in Kubernetes, 0 sets no limit of the client's own.
+fn limit(request: &Parts, max: usize) -> Result<usize, Status> {
+    Ok(match parsed(request, "limit")?.unwrap_or(DEFAULT_LIMIT) {
+        0 => max,
+        limit => limit.min(max),
+    })
+}
+
+fn parsed<T: FromStr<Err: Display>>(request: &Parts, name: &str) -> Result<Option<T>, Status> {
+    let Some(text) = parameter(request, name).filter(|text| !text.is_empty()) else { return Ok(None) };
+    text.parse().map(Some).map_err(|error| Status::bad_request(format!("invalid {name} {text:?}: {error}")))
+}
+
+fn decode(segment: &str) -> String {
+    percent_decode_str(segment).decode_utf8_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn route(path: &str) -> Result<Route, Status> {
+        let request = http::Request::get(format!("/apis/history.trireme.dev/v1{path}"));
+        Route::parse(&request.body(()).unwrap().into_parts().0)
+    }
+
+    #[test]
+    fn an_objects_name_may_contain_colons() {
+        let path = "/histories/clusterroles.rbac.authorization.k8s.io%3Asystem:node?limit=999";
+        let Ok(Route::History(query)) = route(path) else { panic!("no history") };
+        assert_eq!(
+            (query.resource.as_str(), query.name.as_str()),
+            ("clusterroles.rbac.authorization.k8s.io", "system:node")
+        );
+        assert_eq!(query.filter.limit, MAX_CHANGES);
+    }
+
+    #[test]
+    fn invalid_requests_get_the_matching_status() {
+        for (path, code) in [
+            ("/histories", 405),
+            ("/histories/web", 400),
+            ("/histories/pods:", 400),
+            ("/histories/pods:web?at=noon", 400),
+            ("/histories/pods:web/status", 404),
+            ("/auditlogs/other", 404),
+            ("/namespaces/shop/auditlogs/apiserver?limit=-1", 400),
+        ] {
+            assert_eq!(route(path).unwrap_err().code, code, "{path}");
+        }
+    }
+}

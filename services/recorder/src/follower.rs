@@ -1,0 +1,144 @@
+//! The actor that copies the change feed to the database.
+//!
+//! It reads the cursor from the database for every page, so a commit with an unknown outcome needs no special handling.
+
+use std::time::{Duration, Instant};
+
+use actix::{
+    Actor, ActorFutureExt as _, AsyncContext as _, AtomicResponse, Context, Handler, Message, WrapFuture as _,
+};
+use trireme_service::actor::{self, Address, Limits};
+use trireme_service::health::Flag;
+
+use crate::db::{Batch, Cursor, Db, Position, now_micros};
+use crate::error::Error;
+use crate::feed::Feed;
+use crate::resync::resync;
+use crate::writer::{Append, Writer};
+
+/// Changes accumulate for this long, so that they are committed in large batches. Queries do not wait for it.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the cursor is committed when only heartbeats move it, in microseconds.
+const IDLE_COMMIT_INTERVAL: i64 = 10_000_000;
+
+/// What a sync reads from and writes to.
+#[derive(Clone)]
+pub(crate) struct Pipeline {
+    pub(crate) feed: Feed,
+    pub(crate) db: Db,
+    pub(crate) writer: Address<Writer>,
+}
+
+/// The readiness checks that a sync determines.
+#[derive(Clone)]
+pub(crate) struct Checks {
+    pub(crate) database: Flag,
+    pub(crate) feed: Flag,
+}
+
+pub(crate) struct Follower {
+    pipeline: Pipeline,
+    checks: Checks,
+    /// When the latest sync began, and whether it succeeded.
+    latest: Option<(Instant, bool)>,
+}
+
+/// Records every write that was acknowledged before this instant. Responds whether that succeeded.
+#[derive(Message)]
+#[rtype(result = "bool")]
+pub(crate) struct CatchUp(pub(crate) Instant);
+
+impl Follower {
+    pub(crate) fn start(pipeline: Pipeline, checks: Checks) -> Address<Self> {
+        let factory = move || Self { pipeline: pipeline.clone(), checks: checks.clone(), latest: None };
+        actor::spawn("follower", factory, Limits::default())
+    }
+
+    fn poll(&mut self, context: &mut Context<Self>) {
+        context.wait(self.sync().map(|_, _, context: &mut Context<Self>| {
+            context.run_later(POLL_INTERVAL, Self::poll);
+        }));
+    }
+
+    fn sync(&self) -> impl actix::ActorFuture<Self, Output = bool> + use<> {
+        let (pipeline, began) = (self.pipeline.clone(), Instant::now());
+        async move { pipeline.sync().await }.into_actor(self).map(move |result, this, _| {
+            this.report(&result);
+            this.latest = Some((began, result.is_ok()));
+            result.is_ok()
+        })
+    }
+
+    fn report(&self, result: &Result<(), Error>) {
+        let was_healthy = self.latest.is_none_or(|(_, succeeded)| succeeded);
+        let Err(error) = result else {
+            if !was_healthy {
+                tracing::info!("recording has resumed");
+            }
+            self.checks.database.pass();
+            self.checks.feed.pass();
+            metrics::gauge!("recorder_last_sync_timestamp_seconds").set(jiff::Timestamp::now().as_second() as f64);
+            return;
+        };
+        metrics::counter!("recorder_errors_total").increment(1);
+        if was_healthy {
+            tracing::warn!(%error, "failed to record changes; retrying");
+        }
+        let check = if matches!(error, Error::Feed(_)) { &self.checks.feed } else { &self.checks.database };
+        check.fail(error.to_string());
+    }
+}
+
+impl Actor for Follower {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        self.poll(context);
+    }
+}
+
+impl Handler<CatchUp> for Follower {
+    type Result = AtomicResponse<Self, bool>;
+
+    fn handle(&mut self, CatchUp(requested): CatchUp, _: &mut Context<Self>) -> Self::Result {
+        // Requests that queued up behind one sync share the next.
+        match self.latest.filter(|(began, _)| *began >= requested) {
+            Some((_, succeeded)) => AtomicResponse::new(Box::pin(actix::fut::ready(succeeded))),
+            None => AtomicResponse::new(Box::pin(self.sync())),
+        }
+    }
+}
+
+impl Pipeline {
+    /// Copies pages until the database has reached the store.
+    async fn sync(&self) -> Result<(), Error> {
+        loop {
+            match self.step().await {
+                Ok(false) => return Ok(()),
+                Ok(true) | Err(Error::CursorMoved) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Copies one page. Returns whether there are more.
+    async fn step(&self) -> Result<bool, Error> {
+        let cursor = self.db.cursor().await?;
+        let page = match self.feed.changes(&cursor.position.store, cursor.position.revision).await {
+            Err(error) if error.is_gone() => return resync(self, cursor).await.map(|()| true),
+            page => page?,
+        };
+        let more = page.more;
+        let is_idle = page.items.is_empty() && !more && now_micros() - cursor.committed_micros < IDLE_COMMIT_INTERVAL;
+        if !is_idle {
+            let time_micros = page.time_micros.max(cursor.position.time_micros);
+            let position = Some(Position { store: page.store, revision: page.revision, time_micros });
+            self.append(cursor, Batch { entries: page.items, position, gap: None }).await?;
+        }
+        Ok(more)
+    }
+
+    pub(crate) async fn append(&self, cursor: Cursor, batch: Batch) -> Result<Cursor, Error> {
+        self.writer.send(Append { cursor, batch }).await?
+    }
+}

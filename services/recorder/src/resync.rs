@@ -1,0 +1,109 @@
+//! Recovers when the feed no longer reaches back to the cursor: records how the store differs from the database, and a gap.
+//!
+//! Pages are committed one by one and the cursor moves last. An interrupted run starts over, and skips what it has recorded.
+
+use std::collections::HashMap;
+
+use tracing::Instrument as _;
+use trireme_telemetry::Parent;
+
+use crate::db::{self, Batch, Cursor, EVENTS, Key, Position, Version, now_micros};
+use crate::error::Error;
+use crate::feed::{Author, Entry};
+use crate::follower::Pipeline;
+use crate::model::{Action, Gap};
+
+pub(crate) async fn resync(pipeline: &Pipeline, cursor: Cursor) -> Result<(), Error> {
+    let span = trireme_telemetry::span("resync history").parent(Parent::Root).start();
+    record_snapshot(pipeline, cursor).instrument(span).await
+}
+
+async fn record_snapshot(pipeline: &Pipeline, mut cursor: Cursor) -> Result<(), Error> {
+    let mut recorded = Recorded(pipeline.db.live_objects().await?);
+    let (mut position, mut continue_key) = (Position::default(), String::new());
+    loop {
+        let page = pipeline.feed.objects(position.revision, &continue_key).await?;
+        let time_micros = position.time_micros.max(page.time_micros);
+        position = Position { store: page.store, revision: page.revision, time_micros };
+        let entries = page.items.into_iter().filter(|entry| recorded.is_new(entry)).collect();
+        cursor = pipeline.append(cursor, Batch { entries, position: None, gap: None }).await?;
+        if !page.more {
+            break;
+        }
+        continue_key = page.continue_key;
+    }
+    // etcd stores no times, and the writes in a restored store predate the gap.
+    if position.time_micros <= cursor.position.time_micros {
+        position.time_micros = now_micros();
+    }
+    let gap = gap(&cursor.position, &position);
+    tracing::warn!(from = cursor.position.revision, to = position.revision, reason = gap.reason, "recording a gap");
+    let entries = recorded.deletions(&position);
+    pipeline.append(cursor, Batch { entries, position: Some(position), gap: Some(gap) }).await.map(drop)
+}
+
+/// The objects that exist according to the database, and that the snapshot has not listed so far.
+struct Recorded(HashMap<Key, Version>);
+
+impl Recorded {
+    /// Events are always new here; the database ignores a version that it has.
+    fn is_new(&mut self, entry: &Entry) -> bool {
+        let known = self.0.remove(&Key::new(&entry.resource, &entry.namespace, &entry.name));
+        entry.resource == EVENTS
+            || !known.is_some_and(|known| known.revision == entry.revision && known.uid == entry.uid)
+    }
+
+    /// What the snapshot did not list was deleted during the gap, by an unknown user.
+    fn deletions(self, at: &Position) -> Vec<Entry> {
+        let deletion = |(key, version): (Key, Version)| Entry {
+            action: Action::Deleted,
+            revision: at.revision,
+            resource: key.resource,
+            namespace: key.namespace,
+            name: key.name,
+            uid: version.uid,
+            status_only: false,
+            time_micros: at.time_micros,
+            author: Author::default(),
+            object: None,
+        };
+        self.0.into_iter().map(deletion).collect()
+    }
+}
+
+fn gap(from: &Position, to: &Position) -> Gap {
+    let is_first = from.store.is_empty();
+    let reason = if is_first {
+        "recording had not begun".to_owned()
+    } else if from.store != to.store || to.revision <= from.revision {
+        "the store was restored or replaced".to_owned()
+    } else {
+        format!("revisions {} to {} were compacted before they were recorded", from.revision + 1, to.revision)
+    };
+    Gap { from: (!is_first).then(|| db::timestamp(from.time_micros)), to: db::timestamp(to.time_micros), reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::db::tests::entry;
+
+    #[test]
+    fn a_snapshot_adds_what_differs_and_deletes_what_it_lacks() {
+        let known = |name, revision| (Key::new("configmaps", "shop", name), Version { revision, uid: "u".to_owned() });
+        let mut recorded = Recorded(HashMap::from([known("same", 3), known("changed", 4), known("gone", 5)]));
+        assert!(!recorded.is_new(&entry(Action::Observed, "same", 3)));
+        assert!(recorded.is_new(&entry(Action::Observed, "changed", 8)));
+        assert!(recorded.is_new(&entry(Action::Observed, "added", 9)));
+        let deletions = recorded.deletions(&Position::default());
+        assert_eq!(deletions.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>(), ["gone"]);
+    }
+
+    #[test]
+    fn a_gap_states_its_cause() {
+        let at = |store: &str, revision| Position { store: store.to_owned(), revision, time_micros: revision };
+        assert_eq!(gap(&at("", 0), &at("a", 9)).from, None);
+        assert!(gap(&at("a", 4), &at("a", 9)).reason.starts_with("revisions 5 to 9 were compacted"));
+        assert!(gap(&at("a", 4), &at("b", 9)).reason.contains("restored"));
+    }
+}

@@ -1,0 +1,85 @@
+//! The entry point: migrates the database, starts the actors, and serves the API until shutdown.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use trireme_aggregation::{FrontProxy, Listener};
+use trireme_client::backoff::Backoff;
+use trireme_client::{Client, Config};
+use trireme_database::Database;
+use trireme_service::health::{Flag, Scope};
+use trireme_service::tls::Authorities;
+use trireme_service::{Context, Harness, complain};
+
+use crate::api::{API_GROUP, Api};
+use crate::config::Args;
+use crate::db::{Db, Retention};
+use crate::feed::Feed;
+use crate::follower::{Checks, Follower, Pipeline};
+use crate::writer::Writer;
+
+const SERVICE: &str = "recorder";
+const HEALTH_ADDRESS: &str = "127.0.0.1:10264";
+const COUNTERS: [&str; 5] = [
+    "recorder_audit_records_total",
+    "recorder_changes_total",
+    "recorder_errors_total",
+    "recorder_events_total",
+    "recorder_gaps_total",
+];
+
+/// Parses the command line and runs the service as this process.
+pub fn main() -> ExitCode {
+    match trireme_service::parse::<Args>() {
+        Ok(args) => Harness::new(SERVICE, args.common.clone()).run(|context| run(args, context)),
+        Err(error) => complain(SERVICE, &error.into()),
+    }
+}
+
+async fn run(args: Args, context: Context) -> anyhow::Result<()> {
+    let client = Client::new(Config::from_args(&args.client, "trireme-recorder")?)?;
+    let db = Db::new(Database::open(&args.database, SERVICE)?);
+    let front_proxy = FrontProxy::new(&args.aggregation)?;
+    let client_ca = args.client_ca_file.as_deref().map(Authorities::from_file).transpose()?;
+    let listener = Listener::bind(&args.aggregation, args.secure_port).await?;
+    let registrar = listener.registrar(&client, &API_GROUP);
+
+    register_metrics();
+    let ready = |name| context.health.flag(name, Scope::Ready);
+    let (checks, registered) =
+        (Checks { database: ready("database"), feed: ready("change-feed") }, ready("apiservice"));
+    context.serve_pages(HEALTH_ADDRESS, None).await?;
+
+    let serve = async {
+        migrate(&db, &checks.database).await;
+        let writer = Writer::start(db.clone(), Retention { age: args.retention, bytes: args.retention_size });
+        let pipeline = Pipeline { feed: Feed(client.clone()), db: db.clone(), writer: writer.clone() };
+        let follower = Follower::start(pipeline, checks);
+        let api = Api { client, front_proxy, client_ca, jaeger_url: args.jaeger_url, db, follower, writer };
+        tracing::info!(endpoint = %listener.endpoint(), "serving {}", API_GROUP.name);
+        // The APIService outlives this process: it does not affect discovery, and tells `why` that a recorder is expected.
+        tokio::join!(listener.serve(api), registrar.run(&registered));
+    };
+    context.shutdown.run_until_cancelled(serve).await;
+    Ok(())
+}
+
+/// Retries until the database is available.
+async fn migrate(db: &Db, check: &Flag) {
+    let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+    while let Err(error) = db.migrate().await {
+        let error = format!("{error:#}");
+        tracing::warn!(error, "waiting for the database");
+        metrics::counter!("recorder_errors_total").increment(1);
+        check.fail(error);
+        tokio::time::sleep(backoff.wait()).await;
+    }
+}
+
+/// Alerts need a series before its first increment.
+fn register_metrics() {
+    for name in COUNTERS {
+        metrics::counter!(name).increment(0);
+    }
+    metrics::gauge!("recorder_last_sync_timestamp_seconds").set(0.0);
+}
