@@ -2,6 +2,7 @@
 //! asks to be confined in a way that this node can't do is refused, as upstream does: it would run less confined.
 
 pub mod apparmor;
+mod host_ports;
 pub mod resize;
 pub mod sysctls;
 
@@ -64,11 +65,16 @@ fn no_room(pod: &Pod, others: &[Arc<Pod>], allocatable: &Allocatable) -> Option<
         ("cpu", pod_request(pod, true), sum(true), allocatable.milli_cpu),
         ("memory", pod_request(pod, false), sum(false), allocatable.memory),
     ];
-    let (name, requested, used, capacity) =
-        checks.into_iter().find(|(_, requested, used, capacity)| *requested > 0 && requested + used > *capacity)?;
-    let message =
-        format!("Node didn't have enough resource: {name}, requested: {requested}, used: {used}, capacity: {capacity}");
-    Some((format!("OutOf{name}"), message))
+    let lacking =
+        checks.into_iter().find(|(_, requested, used, capacity)| *requested > 0 && requested + used > *capacity);
+    if let Some((name, requested, used, capacity)) = lacking {
+        let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
+        return Some((format!("OutOf{name}"), format!("Node didn't have enough resource: {name}, {amounts}")));
+    }
+    active.iter().any(|other| host_ports::conflict(pod, other)).then(|| {
+        let message = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports";
+        ("NodePorts".to_owned(), message.to_owned())
+    })
 }
 
 #[cfg(test)]
@@ -91,6 +97,21 @@ mod tests {
         assert_eq!(reason, "OutOfcpu");
         assert_eq!(message, "Node didn't have enough resource: cpu, requested: 1500, used: 1000, capacity: 2000");
         assert_eq!(verdict(&pod("0"), &[pod("0"), pod("0")], node).unwrap().0, "OutOfpods");
+    }
+
+    #[test]
+    fn a_host_port_is_free_again_when_its_pod_has_finished() {
+        let allocatable = Allocatable { milli_cpu: 2000, memory: 1 << 30, storage: 0, pods: 2 };
+        let sysctls = sysctls::Allowlist::default();
+        let node = Place { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
+        let in_phase = |phase: &str| -> Arc<Pod> {
+            let spec =
+                serde_json::json!({"containers": [{"name": "c", "ports": [{"containerPort": 1, "hostPort": 80}]}]});
+            let pod = serde_json::json!({"metadata": {}, "spec": spec, "status": {"phase": phase}});
+            Arc::new(serde_json::from_value(pod).unwrap())
+        };
+        assert_eq!(verdict(&in_phase("Pending"), &[in_phase("Running")], node).unwrap().0, "NodePorts");
+        assert_eq!(verdict(&in_phase("Pending"), &[in_phase("Failed")], node), None);
     }
 
     #[test]

@@ -1,0 +1,71 @@
+//! Host ports: two Pods cannot use the same one.
+
+use k8s_openapi::api::core::v1::{ContainerPort, Pod};
+
+/// Whether one of the Pod's host ports is also one of the other's.
+pub(super) fn conflict(pod: &Pod, other: &Pod) -> bool {
+    host_ports(pod).any(|wanted| host_ports(other).any(|used| overlap(wanted, used)))
+}
+
+/// The ports of the containers that run for the Pod's whole life, which includes sidecars but no other init container.
+fn host_ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
+    let containers = pod.spec.iter().flat_map(|spec| {
+        let sidecars = spec.init_containers.iter().flatten();
+        spec.containers.iter().chain(sidecars.filter(|container| container.restart_policy.as_deref() == Some("Always")))
+    });
+    let ports = containers.flat_map(|container| container.ports.iter().flatten());
+    ports.filter(|port| port.host_port.is_some_and(|number| number > 0))
+}
+
+fn overlap(a: &ContainerPort, b: &ContainerPort) -> bool {
+    let same_address = address(a).zip(address(b)).is_none_or(|(a, b)| a == b);
+    a.host_port == b.host_port && protocol(a) == protocol(b) && same_address
+}
+
+/// `None` for all of the node's addresses.
+fn address(port: &ContainerPort) -> Option<&str> {
+    port.host_ip.as_deref().filter(|address| !matches!(*address, "" | "0.0.0.0"))
+}
+
+fn protocol(port: &ContainerPort) -> &str {
+    port.protocol.as_deref().unwrap_or("TCP")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pod(spec: Value) -> Pod {
+        serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap()
+    }
+
+    #[test]
+    fn ports_conflict_by_number_protocol_and_address() {
+        let with = |port: Value| pod(json!({"containers": [{"name": "c", "ports": [port]}]}));
+        let used = with(json!({"containerPort": 1, "hostPort": 80, "hostIP": "127.0.0.1", "protocol": "TCP"}));
+        for (port, conflicts) in [
+            (json!({"containerPort": 2, "hostPort": 80}), true),
+            (json!({"containerPort": 2, "hostPort": 80, "hostIP": "0.0.0.0"}), true),
+            (json!({"containerPort": 2, "hostPort": 80, "hostIP": "127.0.0.1"}), true),
+            (json!({"containerPort": 2, "hostPort": 80, "hostIP": "127.0.0.2"}), false),
+            (json!({"containerPort": 2, "hostPort": 80, "protocol": "UDP"}), false),
+            (json!({"containerPort": 1, "hostPort": 81}), false),
+            (json!({"containerPort": 80}), false),
+        ] {
+            assert_eq!(conflict(&with(port.clone()), &used), conflicts, "{port}");
+        }
+    }
+
+    #[test]
+    fn of_the_init_containers_only_sidecars_hold_ports() {
+        let with = |policy: Value| {
+            let init = json!({"name": "i", "restartPolicy": policy, "ports": [{"containerPort": 1, "hostPort": 80}]});
+            pod(json!({"containers": [], "initContainers": [init]}))
+        };
+        let sidecar = with(json!("Always"));
+        assert!(conflict(&sidecar, &sidecar));
+        assert!(!conflict(&with(Value::Null), &sidecar));
+    }
+}
