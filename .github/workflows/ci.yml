@@ -21,6 +21,7 @@ jobs:
         include:
           - { name: lint, suites: "lint,python,workflows" }
           - { name: unprivileged, suites: "unit,golden,conformance" }
+          - { name: situations, suites: situations }
           - { name: nodes, suites: "system,cgroup-v2,e2e", root: true }
           - { name: compose, suites: compose, root: true }
     env:
@@ -35,6 +36,8 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache: false
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.name == 'compose'
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
         with:

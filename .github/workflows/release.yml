@@ -9,7 +9,7 @@ permissions:
 
 env:
   # Dockerfile targets, each published as REGISTRY/OWNER/REPOSITORY/TARGET:TAG.
-  TARGETS: store apiserver scheduler controllers dns metrics-server pki node cli
+  TARGETS: store apiserver scheduler controllers dns metrics-server cloud-controller recorder pki node cli
   REGISTRY: ghcr.io
 
 jobs:
@@ -79,6 +79,9 @@ jobs:
       contents: write
       packages: write
     steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
       - uses: docker/login-action@v3
         with:
           registry: ${{ env.REGISTRY }}
@@ -95,6 +98,12 @@ jobs:
           pattern: dist-*
           path: dist
           merge-multiple: true
+      - name: Publish the Helm chart
+        run: |
+          repository="$REGISTRY/${GITHUB_REPOSITORY,,}"
+          sed -i "s|^  repository: trireme.local$|  repository: $repository|" helm/trireme/values.yaml
+          helm package helm/trireme --version "${GITHUB_REF_NAME#v}" --app-version "$GITHUB_REF_NAME" --destination dist
+          helm push "dist/trireme-${GITHUB_REF_NAME#v}.tgz" "oci://$repository/charts"
       - name: Create the release
         env:
           GH_TOKEN: ${{ github.token }}

@@ -19,6 +19,19 @@ COPY bin/jaeger /cmd/jaeger/jaeger-linux
 USER 10001
 ENTRYPOINT ["/cmd/jaeger/jaeger-linux"]
 
+FROM debian:bookworm-slim AS postgres
+RUN mkdir /etc/postgresql-common && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
+    && apt-get update -qq \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends postgresql-15 \
+    && rm -rf /var/lib/apt/lists/* /usr/lib/*/libLLVM* /usr/lib/*/libz3* /usr/lib/postgresql/15/lib/llvmjit* \
+    && useradd --uid 65532 nonroot \
+    && install -d -m 1777 /var/lib/postgresql/data
+ENV PATH=/usr/lib/postgresql/15/bin:$PATH
+COPY postgres.sh /usr/local/bin/docker-entrypoint.sh
+STOPSIGNAL SIGINT
+ENTRYPOINT ["docker-entrypoint.sh"]
+CMD ["postgres"]
+
 FROM scratch AS kubectl
 COPY bin/kubectl /bin/
 

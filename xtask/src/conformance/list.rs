@@ -20,7 +20,7 @@ pub(crate) struct Test {
     pub(crate) name: String,
     /// How long it took with real Kubernetes.
     seconds: f64,
-    /// `nodes`, and controllers or features that are not written yet.
+    /// `nodes`, and optional features of a node.
     needs: Vec<String>,
 }
 
@@ -46,8 +46,8 @@ impl Test {
         self.needs.is_empty() && self.seconds <= QUICK && !self.name.contains("[Serial]")
     }
 
-    /// What is missing here yet that it needs.
-    fn waits_for(&self) -> Option<String> {
+    /// The optional features that it needs.
+    fn features(&self) -> Option<String> {
         let missing: Vec<&str> = self.needs.iter().map(String::as_str).filter(|need| *need != "nodes").collect();
         (!missing.is_empty()).then(|| missing.join(", "))
     }
@@ -61,6 +61,14 @@ pub(crate) fn all() -> anyhow::Result<Vec<Test>> {
     text.lines().skip(1).map(line).collect()
 }
 
+/// The tests of the same binary that are not conformance tests, from `extended.txt`.
+pub(crate) fn extended() -> anyhow::Result<Vec<Test>> {
+    let file = paths::root().join("tests/conformance/extended.txt");
+    let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+    let test = |name: &str| Test { name: name.to_owned(), seconds: f64::INFINITY, needs: vec!["nodes".to_owned()] };
+    Ok(text.lines().map(test).collect())
+}
+
 /// What did not pass, and how many did of each group.
 pub(crate) fn table(run: &[&Test], passed: &BTreeSet<String>) -> String {
     let mut groups: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
@@ -71,7 +79,7 @@ pub(crate) fn table(run: &[&Test], passed: &BTreeSet<String>) -> String {
         if passed.contains(&test.name) {
             *good += 1;
         } else {
-            let why = test.waits_for().map(|what| format!(" (needs {what})")).unwrap_or_default();
+            let why = test.features().map(|what| format!(" (needs {what})")).unwrap_or_default();
             let _infallible = writeln!(text, "not passed{why}: {}", test.name);
         }
     }
@@ -91,7 +99,7 @@ mod tests {
         assert_eq!(all.len(), 462, "conformance tests of Kubernetes 1.37.2");
         assert!(all.iter().all(|test| test.group().starts_with("sig-") && test.name.contains("[Conformance]")));
         let quick: Vec<&Test> = all.iter().filter(|test| test.is_quick()).collect();
-        assert!(quick.len() > 100 && quick.iter().all(|test| test.waits_for().is_none()), "{}", quick.len());
+        assert!(quick.len() > 100 && quick.iter().all(|test| test.features().is_none()), "{}", quick.len());
     }
 
     #[test]

@@ -24,13 +24,20 @@ use crate::{
 const DEFAULT_PROCESSES: u8 = 5;
 
 /// Which tests to run, and how.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct Options {
     /// Run only these groups, such as `sig-cli`.
     groups: Vec<String>,
     /// Run only the tests that CI runs: those that need no node and take seconds.
     #[arg(long)]
     quick: bool,
+    /// Run the tests of `extended.txt`, which are not conformance tests. Some of them enter the host's namespaces, so
+    /// outside a disposable machine run only sig-apps.
+    #[arg(long, conflicts_with = "quick", requires = "groups")]
+    extended: bool,
+    /// Run only the tests whose names contain this text. Repeatable.
+    #[arg(long, value_name = "TEXT")]
+    filter: Vec<String>,
     /// Add newly passing tests to the pass list.
     #[arg(long)]
     update: bool,
@@ -43,6 +50,12 @@ impl Options {
     fn wants(&self, test: &Test) -> bool {
         (self.groups.is_empty() || self.groups.iter().any(|group| group == test.group()))
             && (!self.quick || test.is_quick())
+            && (self.filter.is_empty() || self.filter.iter().any(|text| test.name.contains(text)))
+    }
+
+    fn coverage(&self) -> Coverage {
+        let is_whole = !self.quick && self.groups.is_empty() && self.filter.is_empty();
+        if is_whole { Coverage::Complete } else { Coverage::Partial }
     }
 
     fn select<'a>(&self, all: &'a [Test]) -> anyhow::Result<Vec<&'a Test>> {
@@ -57,7 +70,7 @@ impl Options {
 
 /// `cargo xtask conformance`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let all = list::all()?;
+    let all = if options.extended { list::extended()? } else { list::all()? };
     let tests = options.select(&all)?;
     setup::require(!need_nodes(&tests) || host::is_root(), "tests with nodes need root; try --quick")?;
     prepare_quick()?;
@@ -78,7 +91,7 @@ pub(crate) fn prepare_quick() -> anyhow::Result<()> {
 
 /// Runs the tests that need no node and take seconds.
 pub(crate) fn run_quick() -> anyhow::Result<()> {
-    let options = Options { groups: vec![], quick: true, update: false, processes: DEFAULT_PROCESSES };
+    let options = Options { quick: true, processes: DEFAULT_PROCESSES, ..Options::default() };
     netns::isolated(|| execute(&options.select(&list::all()?)?, &options))
 }
 
@@ -94,9 +107,13 @@ fn execute(tests: &[&Test], options: &Options) -> anyhow::Result<()> {
     let _registry = nodes.map(|nodes| nodes.serve(&cluster)).transpose()?;
     let suite = Suite { kit, kubeconfig: cluster.kubeconfig(), output: paths::target().join("conformance") };
 
-    let passed = suite.run("tests", tests, options.processes)?;
+    let passed = suite.run(if options.extended { "extended" } else { "tests" }, tests, options.processes)?;
     print!("{}", list::table(tests, &passed));
     let results = tests.iter().map(|test| (test.name.clone(), passed.contains(&test.name))).collect();
-    let coverage = if options.quick || !options.groups.is_empty() { Coverage::Partial } else { Coverage::Complete };
-    pass_list::check(&paths::root().join("tests/conformance/passed.ledger"), &results, coverage, options.update)
+    let list = paths::root().join("tests/conformance").join(if options.extended {
+        "extended.ledger"
+    } else {
+        "passed.ledger"
+    });
+    pass_list::check(&list, &results, options.coverage(), options.update)
 }

@@ -17,7 +17,8 @@ use crate::{
 const BASE: &str = "debian:bookworm-slim";
 pub(super) const STAND_IN_FILE: &str = "images/stand-ins/Dockerfile";
 /// The repositories of third-party images, and the targets of `images/stand-ins/Dockerfile` that stand in for them.
-const STAND_INS: &[(&str, &str)] = &[("haproxy", "haproxy"), ("jaegertracing/jaeger", "jaeger"), ("nats", "nats")];
+const STAND_INS: &[(&str, &str)] =
+    &[("haproxy", "haproxy"), ("jaegertracing/jaeger", "jaeger"), ("nats", "nats"), ("postgres", "postgres")];
 
 /// Makes them in an engine of our own.
 pub(crate) fn make(engine: &Engine) -> anyhow::Result<()> {
@@ -106,6 +107,7 @@ fn stage(context: &Path) -> anyhow::Result<()> {
     let _absent = fs::remove_dir_all(context);
     fs::create_dir_all(&bin).with_context(|| bin.display().to_string())?;
     execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(build::TESTED.folder().join("trireme")))?;
+    fs::copy(paths::root().join("images/stand-ins/postgres.sh"), context.join("postgres.sh"))?;
     let kubectl = output(command("sh").args(["-c", "command -v kubectl"]))?;
     let tools = tools::CONTAINERD.iter().chain([&tools::CRICTL, &tools::JAEGER]).map(tools::GoProgram::path);
     execute(command("cp").arg("--preserve=timestamps").args(tools).arg(kubectl.trim()).arg(&bin))

@@ -110,6 +110,11 @@ pub(crate) fn replay_recorded() -> anyhow::Result<()> {
     replay_all(&RECORDED, &Options { fail: 3, ..Options::default() })
 }
 
+/// Replays the situations against the default number of workers.
+pub(crate) fn replay_situations() -> anyhow::Result<()> {
+    replay_all(&[Kind::Situations], &Options { fail: 3, ..Options::default() })
+}
+
 /// Compares Trireme with upstream's protobuf fixtures and API documents.
 pub(crate) fn replay_upstream() -> anyhow::Result<()> {
     replay_all(&UPSTREAM, &Options::default())

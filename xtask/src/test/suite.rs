@@ -34,6 +34,8 @@ pub(super) enum Suite {
     E2e,
     /// Replay of recorded kube-apiserver and etcd responses.
     Golden,
+    /// Replay of recorded controller and scheduler scenarios.
+    Situations,
     /// The Kubernetes conformance tests that need no node (Go).
     Conformance,
 }
@@ -80,15 +82,17 @@ impl Suite {
                 tools::require_go("the stand-in images")?;
                 Self::System.prepare()?;
                 Tool::KUBECTL.ensure()?;
+                Tool::TRAEFIK.ensure()?;
                 setup::docker()
             }
             Self::E2e => {
                 cache_go_clients()?;
                 setup::with_clients()?;
                 application_image()?;
+                tools::JAEGER.ensure()?;
                 nextest::prepare()
             }
-            Self::Golden => golden::prepare(),
+            Self::Golden | Self::Situations => golden::prepare(),
             Self::Conformance => conformance::prepare_quick(),
         }
     }
@@ -108,6 +112,7 @@ impl Suite {
             Self::Compose => nextest::compose(&[]),
             Self::E2e => isolated(nextest::select(nextest::E2E)),
             Self::Golden => golden::replay_recorded(),
+            Self::Situations => golden::replay_situations(),
             Self::Conformance => conformance::run_quick(),
         }
     }

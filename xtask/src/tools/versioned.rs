@@ -13,6 +13,7 @@ use super::GoProgram;
 use crate::{
     host, paths,
     run::{cargo, command, run},
+    setup,
 };
 
 type Version = [u32; 3];
@@ -27,7 +28,13 @@ pub(crate) struct Tool {
 
 enum Source {
     Go(GoProgram),
-    Crate { version: &'static str },
+    Crate {
+        version: &'static str,
+    },
+    /// A conda-forge package, for a program that `go install` cannot build.
+    Conda {
+        package: &'static str,
+    },
 }
 
 impl Tool {
@@ -49,6 +56,12 @@ impl Tool {
         version_arguments: &["-version"],
         accepted: [1, 7, 7]..[2, 0, 0],
         source: Source::Go(GoProgram::new("actionlint", "v1.7.12", "github.com/rhysd/actionlint/cmd/actionlint")),
+    };
+    pub(crate) const TRAEFIK: Self = Self {
+        name: "traefik",
+        version_arguments: &["version"],
+        accepted: [3, 5, 0]..[4, 0, 0],
+        source: Source::Conda { package: "traefik=3.7" },
     };
     pub(crate) const NEXTEST: Self = Self {
         name: "cargo-nextest",
@@ -93,6 +106,7 @@ impl Tool {
         match &self.source {
             Source::Go(program) => program.ensure().map(|()| program.path()),
             Source::Crate { version } => cargo_install(self.name, version),
+            Source::Conda { package } => conda_install(self.name, package),
         }
     }
 }
@@ -108,6 +122,20 @@ pub(crate) fn cargo_install(name: &str, version: &str) -> anyhow::Result<PathBuf
         run(install.env_remove("CARGO_TARGET_DIR"))?;
     }
     Ok(binary)
+}
+
+/// Installs a conda-forge package into the cache, and returns the path of its binary.
+fn conda_install(name: &str, package: &str) -> anyhow::Result<PathBuf> {
+    setup::require(
+        host::find("micromamba").is_some(),
+        &format!("needs {package} in PATH, or micromamba to install it"),
+    )?;
+    let prefix = paths::cache().join("tools").join(name);
+    println!("setup: installing {package} into {}", prefix.display());
+    run(command("micromamba")
+        .args(["create", "--quiet", "--yes", "--channel=conda-forge", package, "--prefix"])
+        .arg(&prefix))?;
+    Ok(prefix.join("bin").join(name))
 }
 
 /// The first `MAJOR.MINOR[.PATCH]` in the text.
@@ -133,6 +161,7 @@ mod tests {
             (Tool::HELM, "v3.19.0+g3d8990f\n", false),
             (Tool::NEXTEST, "cargo-nextest 0.9.132\nhost: x86_64-unknown-linux-gnu\n", true),
             (Tool::NEXTEST, "cargo-nextest 0.9.72\n", false),
+            (Tool::TRAEFIK, "Version:      3.7.1\nGo version:   go1.26.2\n", true),
             (Tool::DENY, "", false),
         ] {
             assert_eq!(tool.accepts(output), fits, "{output}");
