@@ -8,7 +8,9 @@
 //! trireme pki      the keys and certificates alone
 //! trireme why      which component holds an object up, in any cluster
 //! trireme trace    the newest apply of an object: who did what, and how long it took
-//! trireme plugins  makes `kubectl why` and `kubectl trace` of them
+//! trireme history  who changed an object, and how
+//! trireme audit    who made which request
+//! trireme plugins  makes kubectl plugins of the last four
 //! ```
 //!
 //! Everything of one instance lies in its state directory (`state.rs`); names that the kernel keeps for all (bridges,
@@ -20,12 +22,14 @@
 
 mod access;
 mod admin;
+mod audit;
 mod bus;
 mod cgroup;
 mod completions;
 mod cri;
 mod down;
 mod faults;
+mod history;
 mod host;
 mod images;
 mod lock;
@@ -80,7 +84,11 @@ enum Command {
     Why(why::Options),
     /// Shows the distributed trace of an object's latest change.
     Trace(trace::Options),
-    /// Installs `why` and `trace` as kubectl plugins.
+    /// Lists the changes of an object, with user, diff and trace.
+    History(history::Options),
+    /// Lists requests to the API server.
+    Audit(audit::Options),
+    /// Installs `why`, `trace`, `history` and `audit` as kubectl plugins.
     Plugins(plugins::Options),
     /// Prints a shell completion script.
     Completions(completions::Options),
@@ -107,6 +115,8 @@ fn main() -> ExitCode {
         Command::Pki(options) => pki::run(&options),
         Command::Why(options) => why::run(&options),
         Command::Trace(options) => trace::run(&options),
+        Command::History(options) => history::run(&options),
+        Command::Audit(options) => audit::run(&options),
         Command::Plugins(options) => plugins::run(&options),
     };
     match result {

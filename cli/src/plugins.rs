@@ -1,5 +1,4 @@
-//! `kubectl why` and `kubectl trace`: kubectl runs the program `kubectl-why` that it finds in PATH, which is this one by
-//! another name.
+//! `kubectl why` and the other plugins: kubectl runs the `kubectl-why` that it finds in PATH, which is a link to this binary.
 
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
@@ -11,12 +10,12 @@ use anyhow::{Context as _, bail};
 use crate::terminal;
 
 /// The commands that kubectl can have.
-const COMMANDS: [&str; 2] = ["why", "trace"];
+const COMMANDS: [&str; 4] = ["why", "trace", "history", "audit"];
 
 /// Where the links go.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Directory for the `kubectl-why` and `kubectl-trace` symlinks; it should be on PATH.
+    /// Directory for the symlinks, such as `kubectl-why`; it should be on PATH.
     #[arg(default_value = "/usr/local/bin")]
     dir: PathBuf,
 }

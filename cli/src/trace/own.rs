@@ -91,9 +91,10 @@ fn page(name: &str) -> Option<(&str, Option<u8>)> {
     match name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches('-') {
         "kubelet-health" => Some(("kubelet", node)),
         service @ ("proxy" | "network" | "local-path") => Some((service, node)),
-        service @ ("controllers" | "scheduler") => Some((service, None)),
+        service @ ("controllers" | "scheduler" | "cloud-controller") => Some((service, None)),
         "dns-health" => Some(("dns", None)),
         "metrics-server-health" => Some(("metrics-server", None)),
+        "recorder-health" => Some(("recorder", None)),
         _ if name.starts_with("store") && name.ends_with("-health") => Some(("store", None)),
         _ => None,
     }

@@ -5,6 +5,7 @@
 //! manifests.
 
 mod attempt;
+mod changes;
 mod client_side;
 mod file;
 mod gather;
@@ -93,7 +94,8 @@ pub(crate) async fn explain_one(api: &Api, resources: &Resources, kind: &str, na
     let namespace = if resource.namespaced { api.namespace.as_str() } else { "" };
     fit("name", name)?;
     fit("namespace", namespace)?;
-    Ok(diagnose(&gather::facts(api, resource, namespace, name).await))
+    let facts = gather::facts(api, resource, namespace, name).await;
+    Ok(changes::cite(api, resources, &facts, diagnose(&facts)).await)
 }
 
 /// Kind and name, in one word or two.
@@ -110,7 +112,7 @@ pub(crate) fn named(words: &[String]) -> anyhow::Result<(&str, &str)> {
 }
 
 /// That a word can stand in the path of a request.
-fn fit(what: &str, word: &str) -> anyhow::Result<()> {
+pub(crate) fn fit(what: &str, word: &str) -> anyhow::Result<()> {
     match names::is_path_segment(word).as_slice() {
         [] => Ok(()),
         faults => bail!("invalid {what} {word:?}: it {}", faults.join(", and ")),

@@ -40,6 +40,7 @@ pub enum Component {
     Workload,
     /// Nobody: nothing is wrong.
     None,
+    Recorder,
 }
 
 /// What holds an object up.
@@ -78,7 +79,7 @@ pub struct Evidence {
 pub enum Source {
     Event,
     Condition,
-    /// An answer of the API server to the caller.
+    /// A response of the API server to the caller, or a change that the recorder has stored.
     Audit,
     Span,
     Field,
@@ -112,7 +113,7 @@ impl Answer {
         self
     }
 
-    fn evidence(mut self, kind: Source, reference: String, text: impl Into<String>) -> Self {
+    pub(crate) fn evidence(mut self, kind: Source, reference: String, text: impl Into<String>) -> Self {
         let one = Evidence { kind, reference, text: text.into() };
         if !self.evidence.contains(&one) {
             self.evidence.push(one);

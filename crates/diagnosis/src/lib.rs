@@ -13,6 +13,7 @@
 //! - `autoscaler`, `budget`: what keeps Pods from becoming more, and from going.
 //! - `cronjob`, `ingress`, `claim`, `volume`: the rules of one kind each; `generic` reads the conditions of any other.
 //! - `all_clear`: if no rule finds a fault, whether the object is healthy or could not be checked.
+//! - `changes`: which recorded change preceded a fault. `recorder`: the recorder itself is unavailable.
 //! - `leaders`: whether scheduler and controllers give signs of life.
 //!
 //! Invariants:
@@ -26,6 +27,7 @@ mod answer;
 mod autoscaler;
 mod budget;
 mod calls;
+mod changes;
 mod claim;
 mod cronjob;
 mod deletion;
@@ -37,6 +39,7 @@ mod namespace;
 mod node;
 mod object;
 mod pod;
+mod recorder;
 mod refusal;
 mod service;
 mod store;
@@ -45,8 +48,10 @@ mod words;
 mod workload;
 
 pub use answer::{Answer, Component, Evidence, Source};
+pub use changes::{Change, cite_change, related_objects};
 pub use facts::{Call, Facts, Outcome, Purpose, Subject};
 pub use object::Object;
+pub use recorder::note_missing_history;
 pub use store::is_of_store;
 
 /// What holds the subject of the facts up.
@@ -69,6 +74,7 @@ fn of(facts: &Facts, object: &Object) -> Answer {
         "Service" => service::answer(facts, object),
         "PersistentVolumeClaim" => unplaced(facts, object).or_else(|| claim::answer(facts, object)),
         "HorizontalPodAutoscaler" => autoscaler::answer(facts, object),
+        "APIService" => recorder::answer(object).or_else(|| generic::answer(object)),
         "Ingress" => ingress::answer(facts, object),
         "PersistentVolume" => volume::answer(facts, object),
         "PodDisruptionBudget" => budget::answer(facts, object),

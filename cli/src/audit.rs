@@ -1,0 +1,115 @@
+//! `trireme audit`: requests to the API server, as the recorder has stored them.
+
+use anyhow::ensure;
+use jiff::Timestamp;
+use trireme_machinery::time::format_micro;
+use trireme_recorder::model::{AuditLog, AuditRecord};
+
+use crate::access::Access;
+use crate::history::{client, print, time};
+use crate::terminal;
+use crate::why::{self, Output};
+
+const HEADER: [&str; 7] = ["TIME", "USER", "VERB", "NAMESPACE", "OBJECT", "CODE", "TRACE"];
+/// A longer cell does not widen its column for the other rows.
+const MAX_WIDTH: usize = 70;
+
+/// Which requests to list.
+#[derive(clap::Args, Debug)]
+#[command(mut_arg("user", |user| user.long("kubeconfig-user")))]
+#[command(mut_arg("namespace", |namespace| namespace.help("Only requests in this namespace [default: all]")))]
+pub(crate) struct Options {
+    /// Only requests of this user, including those in which they impersonated another.
+    #[arg(long = "user", value_name = "NAME")]
+    username: Option<String>,
+    /// Only requests with this verb, such as `delete`.
+    #[arg(long)]
+    verb: Option<String>,
+    /// Only requests for this resource or object, as `KIND` or `KIND/NAME`.
+    #[arg(long, value_name = "KIND[/NAME]")]
+    resource: Option<String>,
+    /// Only requests from this time on: `2026-01-31T12:00:00Z`, or an age such as `10m`.
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    since: Option<Timestamp>,
+    /// Only requests up to this time.
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    until: Option<Timestamp>,
+    /// How many of the latest requests to list.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    limit: u16,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value_t = Output::Text)]
+    output: Output,
+    #[command(flatten)]
+    access: Access,
+}
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let log = runtime.block_on(read(options))?;
+    if options.output == Output::Json {
+        return terminal::line(serde_json::to_string_pretty(&log)?);
+    }
+    for gap in &log.gaps {
+        eprintln!("{}", print::gap(gap));
+    }
+    if log.more {
+        eprintln!("showing the latest {} requests; use --limit or --until for earlier ones", log.records.len());
+    } else if let Some(pruned) = log.pruned_until.filter(|pruned| options.since.is_none_or(|since| since <= *pruned)) {
+        eprintln!("retention has deleted the requests up to {}", format_micro(pruned));
+    }
+    if log.records.is_empty() {
+        eprintln!("no matching requests");
+        return Ok(());
+    }
+    terminal::line(table(&log.records))
+}
+
+async fn read(options: &Options) -> anyhow::Result<AuditLog> {
+    if let Some((since, until)) = options.since.zip(options.until) {
+        ensure!(since <= until, "--since is later than --until");
+    }
+    let namespace = options.access.namespace.as_deref().unwrap_or_default();
+    why::fit("namespace", namespace)?;
+    let (api, resources) = client::connect(&options.access).await?;
+    let object = options.resource.as_deref().unwrap_or_default();
+    let (kind, name) = object.split_once('/').unwrap_or((object, ""));
+    let resource = if kind.is_empty() { String::new() } else { client::recorded_name(&resources, kind)? };
+    let time = |time: Option<Timestamp>| time.map(|time| time.to_string()).unwrap_or_default();
+    let query = [
+        ("user", options.username.as_deref().unwrap_or_default()),
+        ("verb", &options.verb.as_deref().unwrap_or_default().to_lowercase()),
+        ("resource", &resource),
+        ("name", name),
+        ("since", &time(options.since)),
+        ("until", &time(options.until)),
+        ("limit", &options.limit.to_string()),
+    ];
+    client::audit_log(&api, namespace, &query).await.map_err(client::explain)
+}
+
+fn table(records: &[AuditRecord]) -> String {
+    let rows: Vec<[String; 7]> = std::iter::once(HEADER.map(str::to_owned)).chain(records.iter().map(row)).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0).min(MAX_WIDTH);
+    let widths: [usize; 7] = std::array::from_fn(width);
+    let line = |row: &[String; 7]| {
+        let cells: Vec<String> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        cells.join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+fn row(record: &AuditRecord) -> [String; 7] {
+    let parts = [&record.resource, &record.name, &record.subresource].map(String::as_str);
+    let object = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/");
+    [
+        format_micro(record.origin.time),
+        print::user(&record.origin),
+        format!("{}{}", record.verb, if record.dry_run { " (dry run)" } else { "" }),
+        record.namespace.clone(),
+        if object.is_empty() { record.path.clone() } else { object },
+        record.code.to_string(),
+        record.origin.trace_id.clone(),
+    ]
+    .map(|cell| if cell.is_empty() { "-".to_owned() } else { print::one_line(&cell) })
+}

@@ -1,0 +1,149 @@
+//! Which recorded change preceded a fault.
+
+use jiff::{SignedDuration, Timestamp};
+use trireme_machinery::{meta, time};
+
+use crate::answer::{Answer, Component, Source};
+use crate::facts::{Facts, Subject};
+use crate::object::{Object, named};
+
+/// An earlier change is too unlikely to be the cause.
+const LOOK_BACK: SignedDuration = SignedDuration::from_hours(1);
+/// Conditions and Events round their times down to seconds.
+const ROUNDING: SignedDuration = SignedDuration::from_secs(1);
+const WORKLOADS: [&str; 4] = ["Deployment", "StatefulSet", "DaemonSet", "Job"];
+const MAX_RELATED: usize = 4;
+/// The control plane only reacts to changes.
+const CONTROL_PLANE: [&str; 6] = [
+    "system:apiserver",
+    "system:cloud-controller-manager",
+    "system:kube-",
+    "system:node:",
+    "system:serviceaccount:kube-system:",
+    "trireme:",
+];
+
+/// A recorded change to more than an object's status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    /// The changed object.
+    pub object: Subject,
+    /// The revision that the change wrote.
+    pub revision: i64,
+    /// When it was made.
+    pub time: Timestamp,
+    /// Who made it.
+    pub user: String,
+    /// What changed, as in `spec.replicas: 2 → 3`.
+    pub summary: String,
+}
+
+/// The objects whose changes may explain a fault: the subject, its controller, and the workloads in the evidence.
+#[must_use]
+pub fn related_objects(facts: &Facts, answer: &Answer) -> Vec<Subject> {
+    let Some(subject) = facts.subject().filter(|_| !matches!(answer.component, Component::None | Component::Store))
+    else {
+        return Vec::new();
+    };
+    let is_cited = |object: &&Object| {
+        let prefix = format!("{object} ");
+        answer.evidence.iter().any(|evidence| evidence.reference.starts_with(&prefix))
+    };
+    let workloads = WORKLOADS.iter().flat_map(|kind| facts.all(kind)).filter(is_cited);
+    let workloads = workloads.map(|object| beside(object, object.kind(), object.name()));
+    let pods = facts.all("Pod").filter(is_cited);
+    let controllers = std::iter::once(subject).chain(pods).filter_map(controller);
+    let mut related = vec![facts.about.clone()];
+    for object in workloads.chain(controllers) {
+        if related.len() < MAX_RELATED && !related.contains(&object) {
+            related.push(object);
+        }
+    }
+    related
+}
+
+/// Adds the last change by a user before the fault began, if there is a recent one.
+#[must_use]
+pub fn cite_change(answer: Answer, changes: &[Change], now: Timestamp) -> Answer {
+    let began = answer.since.unwrap_or(now);
+    let preceded = |change: &&Change| (-ROUNDING..=LOOK_BACK).contains(&began.duration_since(change.time));
+    let by_user = |change: &&Change| !CONTROL_PLANE.iter().any(|prefix| change.user.starts_with(prefix));
+    let Some(change) = changes.iter().filter(preceded).filter(by_user).max_by_key(|change| change.revision) else {
+        return answer;
+    };
+    let Subject { kind, namespace, name } = &change.object;
+    let reference = format!("{} revision {}", named(kind, namespace, name), change.revision);
+    let text = format!(
+        "the last change before the fault, by {} at {}: {}",
+        change.user,
+        time::format(change.time),
+        change.summary
+    );
+    let scope = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
+    let command = format!("trireme history {}/{name}{scope}", kind.to_lowercase());
+    answer.evidence(Source::Audit, reference, text).next(command)
+}
+
+/// The workload that controls an object. A Deployment names its ReplicaSets after itself and the template's hash.
+fn controller(object: &Object) -> Option<Subject> {
+    let owner = meta::controller(&object.0)?;
+    let suffix = format!("-{}", object.label("pod-template-hash"));
+    Some(match owner.name.strip_suffix(&suffix).filter(|_| owner.kind == "ReplicaSet") {
+        Some(deployment) => beside(object, "Deployment", deployment),
+        None => beside(object, owner.kind, owner.name),
+    })
+}
+
+fn beside(object: &Object, kind: &str, name: &str) -> Subject {
+    Subject { kind: kind.to_owned(), namespace: object.namespace().to_owned(), name: name.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    fn subject(kind: &str, name: &str) -> Subject {
+        Subject { kind: kind.to_owned(), namespace: "shop".to_owned(), name: name.to_owned() }
+    }
+
+    fn fault(since: i64) -> Answer {
+        Answer::new(Component::Image, "ErrImagePull", "").since(Some(at(since)))
+    }
+
+    #[test]
+    fn the_last_change_by_a_user_before_the_fault_is_cited() {
+        let change = |revision, user: &str| Change {
+            object: subject("Deployment", "web"),
+            revision,
+            time: at(revision),
+            user: user.to_owned(),
+            summary: "spec.replicas: 1 → 2".to_owned(),
+        };
+        let controller = "system:serviceaccount:kube-system:deployment-controller";
+        let changes = [change(10, "ann"), change(20, "bob"), change(21, controller), change(40, "eve")];
+        let answer = cite_change(fault(25), &changes, at(50));
+        assert_eq!(answer.evidence[0].reference, "Deployment shop/web revision 20");
+        assert!(answer.evidence[0].text.contains("by bob"));
+        assert_eq!(answer.next, ["trireme history deployment/web -n shop"]);
+        for since in [5, 4000] {
+            assert_eq!(cite_change(fault(since), &changes, at(4000)), fault(since));
+        }
+    }
+
+    #[test]
+    fn a_pod_leads_to_its_deployment_and_a_healthy_one_nowhere() {
+        let owner =
+            json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web-5f", "uid": "r", "controller": true});
+        let metadata = json!({"name": "p", "namespace": "shop", "labels": {"pod-template-hash": "5f"}, "ownerReferences": [owner]});
+        let mut facts = Facts::new(at(0), subject("Pod", "p"));
+        facts.add("Pod", [Object(json!({"metadata": metadata}))]);
+        assert_eq!(related_objects(&facts, &fault(0)), [subject("Pod", "p"), subject("Deployment", "web")]);
+        assert_eq!(related_objects(&facts, &Answer::new(Component::None, "Healthy", "")), []);
+    }
+}
