@@ -1,0 +1,200 @@
+//! The service controller: gives each Service of type LoadBalancer a load balancer, and deletes it before the Service.
+
+mod plan;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
+use serde_json::json;
+use trireme_client::{
+    Action, Api, Client, EventRecorder, EventType, Object as _, ObjectKey, PatchParams, ReconcileError, Reconciler,
+    Store, Wakes, WorkQueue,
+};
+
+use self::plan::{FINALIZER, NODES_KEY, ORPHANS_KEY};
+use super::{Cluster, conditional_patch};
+use crate::objects::{NodeExt as _, ServiceExt as _};
+use crate::provider::{self, LoadBalancers, Rejected};
+
+/// As upstream. With one worker, a change of the nodes cannot overtake a Service that is being synced with the old ones.
+const WORKERS: usize = 1;
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// A Service that waits for an address or a port is requeued when one is released. This keeps its Event from expiring.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const ORPHANS_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn LoadBalancers>) {
+    let services = cluster.services.store();
+    let controller = cluster
+        .controller("service")
+        .watch_changes(&cluster.services, move |change| plan::keys_for_service(change, &services))
+        .depends_on(&cluster.nodes, plan::keys_for_node)
+        .always(ObjectKey::cluster(ORPHANS_KEY))
+        .quiet();
+    let reconciler = ServiceController {
+        client: cluster.client.clone(),
+        services: cluster.services.store(),
+        nodes: cluster.nodes.store(),
+        queue: controller.queue(),
+        events: cluster.event_recorder("service-controller"),
+        provider,
+    };
+    cluster.tasks.spawn("service-controller", controller.run(WORKERS, Arc::new(reconciler)));
+}
+
+struct ServiceController {
+    client: Client,
+    services: Store<Service>,
+    nodes: Store<Node>,
+    queue: WorkQueue<ObjectKey>,
+    events: EventRecorder,
+    provider: Arc<dyn LoadBalancers>,
+}
+
+#[async_trait::async_trait]
+impl Reconciler for ServiceController {
+    async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
+        match (key.namespace.as_str(), key.name.as_str()) {
+            ("", NODES_KEY) => Ok(self.update_nodes().await),
+            ("", ORPHANS_KEY) => Ok(self.delete_orphans().await),
+            _ => match self.services.get(key) {
+                Some(service) if service.wants_load_balancer() => self.ensure(&service).await,
+                Some(service) if plan::has_finalizer(&service) => self.delete(&service).await,
+                _ => Ok(Action::Done),
+            },
+        }
+    }
+}
+
+impl ServiceController {
+    async fn ensure(&self, service: &Service) -> Result<Action, ReconcileError> {
+        self.events.event(service, EventType::Normal, "EnsuringLoadBalancer", "Ensuring load balancer");
+        let service = &self.set_finalizer(service, true).await?;
+        let nodes = self.eligible_nodes();
+        if nodes.is_empty() {
+            self.report_no_nodes(service);
+        }
+        let load_balancer =
+            match provider::call("cloud.EnsureLoadBalancer", self.provider.ensure(service, &nodes)).await {
+                Ok(load_balancer) => load_balancer,
+                Err(error) => {
+                    self.report_failure(service, "failed to ensure load balancer", &error);
+                    if !error.is::<Rejected>() {
+                        return Ok(Action::RequeueAfter(RETRY_INTERVAL));
+                    }
+                    self.set_ingress(service, &[]).await?;
+                    return Ok(Action::RequeueAfter(REPORT_INTERVAL));
+                }
+            };
+        self.set_ingress(service, &load_balancer.ingress).await?;
+        self.events.event(service, EventType::Normal, "EnsuredLoadBalancer", "Ensured load balancer");
+        for warning in &load_balancer.warnings {
+            self.events.event(service, EventType::Warning, warning.reason, &warning.message);
+        }
+        Ok(if load_balancer.warnings.is_empty() { Action::Done } else { Action::RequeueAfter(REPORT_INTERVAL) })
+    }
+
+    async fn delete(&self, service: &Service) -> Result<Action, ReconcileError> {
+        self.events.event(service, EventType::Normal, "DeletingLoadBalancer", "Deleting load balancer");
+        let deleted = provider::call("cloud.EnsureLoadBalancerDeleted", self.provider.ensure_deleted(service)).await;
+        if let Err(error) = deleted {
+            self.report_failure(service, "failed to delete load balancer", &error);
+            return Ok(Action::RequeueAfter(RETRY_INTERVAL));
+        }
+        let service = &self.set_ingress(service, &[]).await?;
+        self.set_finalizer(service, false).await?;
+        self.events.event(service, EventType::Normal, "DeletedLoadBalancer", "Deleted load balancer");
+        Ok(Action::Done)
+    }
+
+    async fn update_nodes(&self) -> Action {
+        let nodes = self.eligible_nodes();
+        let mut action = Action::Done;
+        for service in self.wanting_services().iter().filter(|service| !service.is_pending()) {
+            let service = service.as_ref();
+            match provider::call("cloud.UpdateLoadBalancer", self.provider.update(service, &nodes)).await {
+                Ok(()) if nodes.is_empty() => self.report_no_nodes(service),
+                Ok(()) => {
+                    let message = "Updated load balancer with new hosts";
+                    self.events.event(service, EventType::Normal, "UpdatedLoadBalancer", message);
+                }
+                Err(error) => {
+                    let names: Vec<&str> = nodes.iter().take(20).map(|node| node.name()).collect();
+                    let message = format!(
+                        "Error updating load balancer with new hosts [{}] [node names limited, total number of nodes: \
+                         {}], error: {error:#}",
+                        names.join(" "),
+                        nodes.len()
+                    );
+                    self.events.event(service, EventType::Warning, "UpdateLoadBalancerFailed", message);
+                    action = Action::RequeueAfter(RETRY_INTERVAL);
+                }
+            }
+        }
+        action
+    }
+
+    async fn delete_orphans(&self) -> Action {
+        let services = self.wanting_services();
+        match self.provider.retain(&services).await {
+            Ok(false) => {}
+            Ok(true) => {
+                for service in services.iter().filter(|service| plan::is_waiting(service)) {
+                    self.queue.add(service.key(), Wakes::default());
+                }
+            }
+            Err(error) => {
+                metrics::counter!(provider::ERRORS).increment(1);
+                tracing::warn!(error = format!("{error:#}"), "failed to look for orphaned load balancers; retrying");
+                return Action::RequeueAfter(RETRY_INTERVAL);
+            }
+        }
+        Action::RequeueAfter(ORPHANS_INTERVAL)
+    }
+
+    fn wanting_services(&self) -> Vec<Arc<Service>> {
+        self.services.list().into_iter().filter(|service| service.wants_load_balancer()).collect()
+    }
+
+    fn eligible_nodes(&self) -> Vec<Arc<Node>> {
+        self.nodes.list().into_iter().filter(|node| plan::is_eligible(node)).collect()
+    }
+
+    fn api(&self, service: &Service) -> Api<Service> {
+        self.client.namespaced(&service.key().namespace)
+    }
+
+    async fn set_finalizer(&self, service: &Service, present: bool) -> Result<Service, ReconcileError> {
+        if plan::has_finalizer(service) == present {
+            return Ok(service.clone());
+        }
+        let others = service.metadata.finalizers.iter().flatten().map(String::as_str).filter(|name| *name != FINALIZER);
+        let finalizers: Vec<&str> = others.chain(present.then_some(FINALIZER)).collect();
+        let patch = conditional_patch(service, json!({"metadata": {"finalizers": finalizers}}));
+        Ok(self.api(service).patch(&service.key().name, &PatchParams::default(), &patch).await?)
+    }
+
+    async fn set_ingress(&self, service: &Service, ingress: &[LoadBalancerIngress]) -> Result<Service, ReconcileError> {
+        if service.ingress() == ingress {
+            return Ok(service.clone());
+        }
+        let ingress = (!ingress.is_empty()).then_some(ingress);
+        let patch = conditional_patch(service, json!({"status": {"loadBalancer": {"ingress": ingress}}}));
+        let patched = self.api(service).patch_status(&service.key().name, &PatchParams::default(), &patch).await?;
+        let address = patched.ingress_addresses().next().map_or("none".to_owned(), |address| address.to_string());
+        tracing::info!(service = %service.key(), address, "updated load balancer status");
+        Ok(patched)
+    }
+
+    fn report_failure(&self, service: &Service, step: &str, error: &anyhow::Error) {
+        tracing::warn!(service = %service.key(), error = format!("{error:#}"), "{step}");
+        let message = format!("Error syncing load balancer: {step}: {error:#}");
+        self.events.event(service, EventType::Warning, "SyncLoadBalancerFailed", message);
+    }
+
+    fn report_no_nodes(&self, service: &Service) {
+        let message = "There are no available nodes for LoadBalancer";
+        self.events.event(service, EventType::Warning, "UnAvailableLoadBalancer", message);
+    }
+}

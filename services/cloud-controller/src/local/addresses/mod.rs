@@ -1,0 +1,141 @@
+//! The actor that allocates the pool's addresses.
+//!
+//! An address is taken if it is in a Service's status, in the database, or in this actor's memory. The status survives the
+//! loss of the database. The database covers the time between an allocation and its status, across restarts and leaders,
+//! and memory covers that time if the database is lost meanwhile.
+
+mod plan;
+mod sql;
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use actix::{Actor, ActorFutureExt as _, AtomicResponse, Handler, Message, WrapFuture as _};
+use k8s_openapi::api::core::v1::Service;
+use trireme_client::{Object as _, Store};
+use trireme_database::DatabaseArgs;
+use trireme_machinery::cidr::Cidr;
+use trireme_service::actor::{self, Address, Limits};
+
+use self::plan::{Allocations, Pool};
+use super::table::Table;
+use crate::objects::ServiceExt as _;
+use crate::provider::Rejected;
+
+/// Handles one message at a time, including its statements.
+pub(super) struct Allocator {
+    pool: Pool,
+    table: Table,
+    services: Store<Service>,
+    granted: Allocations,
+}
+
+/// Returns the Service's address, and allocates one if needed.
+#[derive(Message)]
+#[rtype(result = "anyhow::Result<Allocation>")]
+pub(super) struct Allocate(pub(super) Service);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Allocation {
+    pub(super) address: Ipv4Addr,
+    /// Why the Service keeps this address although its `loadBalancerIP` names another.
+    pub(super) unmet_request: Option<Rejected>,
+}
+
+#[derive(Message)]
+#[rtype(result = "anyhow::Result<()>")]
+pub(super) struct Release {
+    pub(super) uid: String,
+}
+
+/// Releases the addresses of all other Services, and restores the rows of these if the database has lost them.
+/// Returns whether it released any.
+#[derive(Message)]
+#[rtype(result = "anyhow::Result<bool>")]
+pub(super) struct Retain {
+    pub(super) uids: BTreeSet<String>,
+}
+
+impl Allocator {
+    pub(super) fn start(pool: Cidr, args: &DatabaseArgs, services: Store<Service>) -> anyhow::Result<Address<Self>> {
+        let table = Table::open(args, "cloud_addresses", sql::MIGRATIONS)?;
+        let create = move || Self {
+            pool: Pool(pool),
+            table: table.clone(),
+            services: services.clone(),
+            granted: Allocations::new(),
+        };
+        Ok(actor::spawn("allocator", create, Limits::default()))
+    }
+}
+
+impl Actor for Allocator {
+    type Context = actix::Context<Self>;
+}
+
+impl Handler<Allocate> for Allocator {
+    type Result = AtomicResponse<Self, anyhow::Result<Allocation>>;
+
+    fn handle(&mut self, Allocate(service): Allocate, _: &mut Self::Context) -> Self::Result {
+        let (pool, table, granted) = (self.pool, self.table.clone(), self.granted.clone());
+        let (uid, services) = (service.uid().to_owned(), self.services.list());
+        let allocate = async move {
+            let current = pool.current(&service, &services);
+            // Without the database, so that existing load balancers come back after a restart during its outage.
+            if let Some(address) = current.filter(|address| plan::satisfies(*address, &service)) {
+                return Ok(Allocation { address, unmet_request: None });
+            }
+            let stored = table.run(sql::load).await?;
+            match (pool.choose(&service, &services, &[&granted, &stored]), current) {
+                (Ok(address), _) => {
+                    table.run(async |db| sql::insert(db, service.uid(), address).await).await?;
+                    Ok(Allocation { address, unmet_request: None })
+                }
+                (Err(rejected), Some(address)) => Ok(Allocation { address, unmet_request: Some(rejected) }),
+                (Err(rejected), None) => Err(rejected.into()),
+            }
+        };
+        AtomicResponse::new(Box::pin(allocate.into_actor(self).map(|result: anyhow::Result<Allocation>, this, _| {
+            result.inspect(|allocation| {
+                this.granted.insert(uid, allocation.address);
+            })
+        })))
+    }
+}
+
+impl Handler<Release> for Allocator {
+    type Result = AtomicResponse<Self, anyhow::Result<()>>;
+
+    fn handle(&mut self, Release { uid }: Release, _: &mut Self::Context) -> Self::Result {
+        self.granted.remove(&uid);
+        let table = self.table.clone();
+        let release = async move { table.run(async |db| sql::delete(db, &uid).await).await };
+        AtomicResponse::new(Box::pin(release.into_actor(self)))
+    }
+}
+
+impl Handler<Retain> for Allocator {
+    type Result = AtomicResponse<Self, anyhow::Result<bool>>;
+
+    fn handle(&mut self, Retain { uids }: Retain, _: &mut Self::Context) -> Self::Result {
+        self.granted.retain(|uid, _| uids.contains(uid));
+        let services = self.services.list();
+        for service in services.iter().filter(|service| service.wants_load_balancer()) {
+            if let Some(address) = self.pool.current(service, &services).filter(|_| uids.contains(service.uid())) {
+                self.granted.entry(service.uid().to_owned()).or_insert(address);
+            }
+        }
+        let (table, granted) = (self.table.clone(), self.granted.clone());
+        let repair = async move |db: &sqlx::AnyPool| {
+            let repair = plan::repair(&sql::load(db).await?, &granted, &uids);
+            for uid in &repair.delete {
+                sql::delete(db, uid).await?;
+            }
+            for (uid, address) in &repair.insert {
+                sql::insert(db, uid, *address).await?;
+            }
+            Ok(!repair.delete.is_empty())
+        };
+        AtomicResponse::new(Box::pin(async move { table.run(repair).await }.into_actor(self)))
+    }
+}

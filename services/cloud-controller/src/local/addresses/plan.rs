@@ -1,0 +1,181 @@
+//! Chooses a Service's address.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use trireme_client::Object as _;
+use trireme_machinery::cidr::Cidr;
+
+use crate::objects::ServiceExt as _;
+use crate::provider::Rejected;
+
+/// Addresses by the UID of their Service.
+pub(super) type Allocations = BTreeMap<String, Ipv4Addr>;
+
+#[derive(Clone, Copy)]
+pub(super) struct Pool(pub(super) Cidr);
+
+fn requested(service: &Service) -> Option<&str> {
+    service.spec.as_ref()?.load_balancer_ip.as_deref().filter(|text| !text.is_empty())
+}
+
+/// Whether the Service's `loadBalancerIP` allows this address.
+pub(super) fn satisfies(address: Ipv4Addr, service: &Service) -> bool {
+    requested(service).is_none_or(|text| text.parse() == Ok(address))
+}
+
+impl Pool {
+    /// All addresses but the network's and its broadcast address, which a /31 and a /32 do not have.
+    fn range(self) -> std::ops::RangeInclusive<Ipv4Addr> {
+        let reserved = u32::from(self.0.bits() < 31);
+        Ipv4Addr::from(u32::from(self.0.first()) + reserved)..=Ipv4Addr::from(u32::from(self.0.last()) - reserved)
+    }
+
+    /// The address in the Service's status, if it may keep it. Of two Services that were restored with the same address,
+    /// the older one does.
+    pub(super) fn current(self, service: &Service, services: &[Arc<Service>]) -> Option<Ipv4Addr> {
+        let address = service.ingress_addresses().find(|address| self.range().contains(address))?;
+        let age = |of: &Service| (of.metadata.creation_timestamp.clone(), of.uid().to_owned());
+        let mut sharing = services.iter().filter(|other| other.ingress_addresses().any(|other| other == address));
+        (!sharing.any(|other| other.wants_load_balancer() && age(other) < age(service))).then_some(address)
+    }
+
+    /// The requested address, else the one that the Service was allocated before, else the lowest free one.
+    pub(super) fn choose(
+        self,
+        service: &Service,
+        services: &[Arc<Service>],
+        allocations: &[&Allocations],
+    ) -> Result<Ipv4Addr, Rejected> {
+        let mut holders: BTreeMap<Ipv4Addr, &str> = BTreeMap::new();
+        let allocated = allocations
+            .iter()
+            .flat_map(|allocations| allocations.iter())
+            .map(|(uid, address)| (*address, uid.as_str()));
+        let shown = services.iter().flat_map(|other| other.ingress_addresses().map(|address| (address, other.uid())));
+        holders.extend(allocated.chain(shown).filter(|(_, uid)| *uid != service.uid()));
+
+        let pool = self.0;
+        let Some(text) = requested(service) else {
+            let previous = allocations.iter().filter_map(|allocations| allocations.get(service.uid()).copied());
+            let mut candidates = previous.filter(|address| self.range().contains(address)).chain(self.range());
+            let free = candidates.find(|address| !holders.contains_key(address));
+            return free.ok_or_else(|| Rejected(format!("the address pool {pool} is exhausted")));
+        };
+        let Some(address) = text.parse().ok().filter(|address| self.range().contains(address)) else {
+            return Err(Rejected(format!("loadBalancerIP {text:?} is not a usable address of the pool {pool}")));
+        };
+        let Some(holder) = holders.get(&address) else { return Ok(address) };
+        let holder = services.iter().find(|other| other.uid() == *holder);
+        let holder = holder.map_or("a deleted Service".to_owned(), |holder| format!("Service {}", holder.key()));
+        Err(Rejected(format!("loadBalancerIP {address} is in use by {holder}")))
+    }
+}
+
+/// The rows to delete, and then to insert.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Repair {
+    pub(super) delete: Vec<String>,
+    pub(super) insert: Allocations,
+}
+
+/// Makes the stored rows agree with what was granted. The row of a live Service that this process does not know yet stays.
+pub(super) fn repair(stored: &Allocations, granted: &Allocations, live: &BTreeSet<String>) -> Repair {
+    let in_use: BTreeSet<&Ipv4Addr> = granted.values().collect();
+    let is_valid = |uid: &String, address| match granted.get(uid) {
+        Some(granted) => granted == address,
+        None => live.contains(uid) && !in_use.contains(address),
+    };
+    let invalid = stored.iter().filter(|(uid, address)| !is_valid(uid, *address));
+    let missing = granted.iter().filter(|(uid, address)| stored.get(*uid) != Some(address));
+    Repair {
+        delete: invalid.map(|(uid, _)| uid.clone()).collect(),
+        insert: missing.map(|(uid, address)| (uid.clone(), *address)).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::from_json;
+
+    fn pool() -> Pool {
+        Pool("10.0.0.0/30".parse().unwrap())
+    }
+
+    fn address(last: u8) -> Ipv4Addr {
+        Ipv4Addr::new(10, 0, 0, last)
+    }
+
+    fn service(name: &str, requested: &str, shown: Option<u8>) -> Arc<Service> {
+        let ingress = Vec::from_iter(shown.map(|last| json!({"ip": address(last)})));
+        Arc::new(from_json(&json!({
+            "metadata": {"namespace": "default", "name": name, "uid": name},
+            "spec": {"type": "LoadBalancer", "loadBalancerIP": requested},
+            "status": {"loadBalancer": {"ingress": ingress}},
+        })))
+    }
+
+    fn allocations(rows: &[(&str, u8)]) -> Allocations {
+        rows.iter().map(|(uid, last)| ((*uid).to_owned(), address(*last))).collect()
+    }
+
+    fn choose(requested: &str, others: &[Arc<Service>], rows: &[(&str, u8)]) -> Result<Ipv4Addr, String> {
+        pool().choose(&service("new", requested, None), others, &[&allocations(rows)]).map_err(|Rejected(why)| why)
+    }
+
+    #[test]
+    fn network_and_broadcast_addresses_are_not_allocated() {
+        assert_eq!(pool().range(), address(1)..=address(2));
+        assert_eq!(Pool("10.0.0.7/32".parse().unwrap()).range(), address(7)..=address(7));
+        assert_eq!(choose("", &[], &[("a", 1), ("b", 2)]).unwrap_err(), "the address pool 10.0.0.0/30 is exhausted");
+    }
+
+    #[test]
+    fn a_repeated_allocation_returns_the_same_address() {
+        assert_eq!(choose("", &[], &[("new", 2)]), Ok(address(2)));
+        assert_eq!(choose("", &[], &[("new", 77)]), Ok(address(1)), "unless the pool has changed");
+    }
+
+    #[test]
+    fn an_address_in_a_status_is_taken_whatever_the_database_holds() {
+        let others = [service("old", "", Some(1))];
+        assert_eq!(choose("", &others, &[]), Ok(address(2)));
+        assert_eq!(choose("", &others, &[("new", 1)]), Ok(address(2)));
+        assert_eq!(
+            choose("10.0.0.1", &others, &[]).unwrap_err(),
+            "loadBalancerIP 10.0.0.1 is in use by Service default/old"
+        );
+    }
+
+    #[test]
+    fn a_requested_address_must_be_in_the_pool() {
+        assert_eq!(choose("10.0.0.2", &[], &[]), Ok(address(2)));
+        for text in ["10.0.0.3", "192.0.2.1", "fd00::1", "web"] {
+            assert!(choose(text, &[], &[]).unwrap_err().contains("not a usable address"), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_one_of_two_services_keeps_a_shared_address() {
+        let services = [service("a", "", Some(1)), service("b", "", Some(1)), service("c", "", Some(77))];
+        let kept = services.each_ref().map(|service| pool().current(service, &services));
+        assert_eq!(kept, [Some(address(1)), None, None]);
+    }
+
+    #[test]
+    fn a_stale_database_is_repaired() {
+        let stored = allocations(&[("same", 1), ("deleted", 2), ("moved", 3), ("displaced", 4), ("in-flight", 5)]);
+        let granted = allocations(&[("same", 1), ("moved", 4), ("lost", 6)]);
+        let live = ["same", "moved", "displaced", "in-flight", "lost"].map(str::to_owned).into();
+        let delete = ["deleted", "displaced", "moved"].map(str::to_owned).into();
+        assert_eq!(
+            repair(&stored, &granted, &live),
+            Repair { delete, insert: allocations(&[("moved", 4), ("lost", 6)]) }
+        );
+    }
+}

@@ -1,0 +1,51 @@
+//! The local provider, for nodes that share a host (`trireme up`) or a network (Compose).
+//!
+//! A load balancer is an address from a pool and a kernel route from that address to the healthy nodes. Packets arrive
+//! unchanged, and the service proxy of the node sends them on to a Pod.
+//!
+//! | actor | owns |
+//! |---|---|
+//! | `addresses` | which Service has which address, and the table `cloud_addresses` |
+//! | `router` | the health of the nodes, and the routes to them |
+//! | `publisher` | which load balancer each `--publish` port forwards to |
+//! | `instances` | which instances exist, and the table `cloud_instances` |
+
+mod addresses;
+mod instances;
+mod iproute;
+mod load_balancers;
+mod pod_routes;
+mod publisher;
+mod router;
+mod table;
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use trireme_client::{Store, Tasks};
+
+use self::addresses::Allocator;
+use self::instances::Inventory;
+use self::load_balancers::LocalLoadBalancers;
+use self::pod_routes::PodRoutes;
+use self::publisher::Publisher;
+use self::router::Router;
+use crate::config::LocalArgs;
+use crate::provider::Provider;
+
+/// Starts the actors that the flags call for. It does not wait for the database.
+pub(crate) async fn start(args: &LocalArgs, services: Store<Service>, tasks: &Tasks) -> anyhow::Result<Provider> {
+    let mut provider = Provider { routes: Some(Arc::new(PodRoutes)), ..Provider::default() };
+    if let Some(directory) = &args.instances_dir {
+        provider.instances = Some(Arc::new(Inventory::start(directory, args)?));
+    }
+    if let Some(pool) = args.load_balancer_pool {
+        provider.load_balancers = Some(Arc::new(LocalLoadBalancers {
+            allocator: Allocator::start(pool, &args.database, services.clone())?,
+            router: Router::start(pool, args.load_balancer_interface.clone()).await?,
+            publisher: Publisher::start(&args.publish, services, tasks).await?,
+            instances_dir: args.instances_dir.clone(),
+        }));
+    }
+    Ok(provider)
+}

@@ -1,0 +1,44 @@
+//! A table in a database that may be unavailable, or come back empty.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use sqlx::AnyPool;
+use trireme_database::{Database, DatabaseArgs, Migration};
+
+/// A frozen server keeps its connections open, so statements need a limit of their own.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(super) struct Table {
+    database: Database,
+    migrations: &'static [Migration],
+    is_migrated: Arc<AtomicBool>,
+}
+
+impl Table {
+    /// Does not connect yet.
+    pub(super) fn open(
+        args: &DatabaseArgs,
+        name: &'static str,
+        migrations: &'static [Migration],
+    ) -> anyhow::Result<Self> {
+        Ok(Self { database: Database::open(args, name)?, migrations, is_migrated: Arc::default() })
+    }
+
+    /// Runs statements. The migrations run before the first call, and again after every failure.
+    pub(super) async fn run<T>(&self, statements: impl AsyncFnOnce(&AnyPool) -> sqlx::Result<T>) -> anyhow::Result<T> {
+        let attempt = async {
+            if !self.is_migrated.load(Ordering::Relaxed) {
+                self.database.migrate(self.migrations).await?;
+            }
+            anyhow::Ok(statements(self.database.pool()).await?)
+        };
+        let result = tokio::time::timeout(TIMEOUT, attempt).await;
+        let result = result.unwrap_or_else(|_| Err(anyhow!("no response within {TIMEOUT:?}")));
+        self.is_migrated.store(result.is_ok(), Ordering::Relaxed);
+        result.context("database error")
+    }
+}
