@@ -46,6 +46,9 @@ pub struct Flags {
     /// Taints to register the node with, as key=value:effect
     #[arg(long, value_name = "TAINT,…", value_delimiter = ',')]
     pub register_with_taints: Vec<String>,
+    /// With external, the node registers with a taint that the cloud controller manager removes
+    #[arg(long, value_name = "NAME", value_parser = ["external", ""], hide_possible_values = true)]
+    pub cloud_provider: Option<String>,
     /// The cloud's name of the node
     #[arg(long, value_name = "ID")]
     pub provider_id: Option<String>,
@@ -197,6 +200,8 @@ pub struct Config {
     pub node_labels: BTreeMap<String, String>,
     /// Taints to register with: key, value, effect.
     pub taints: Vec<(String, String, String)>,
+    /// Whether a cloud controller manager initializes the node.
+    pub external_cloud_provider: bool,
     /// The cloud's name of the node.
     pub provider_id: Option<String>,
     /// Folder of Pods.
@@ -321,6 +326,7 @@ impl Config {
                 .filter(|text| !text.is_empty())
                 .map(|text| taint(text))
                 .collect::<Result<_>>()?,
+            external_cloud_provider: flags.cloud_provider.as_deref() == Some("external"),
             provider_id: flags.provider_id.or(file.provider_id),
             root_dir: flags.root_dir,
             local_path_dir: flags.local_path_dir,

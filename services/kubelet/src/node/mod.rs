@@ -1,5 +1,6 @@
 //! The node's own object: registered, renewed by a Lease, kept true.
 
+mod cloud;
 mod info;
 pub mod lease;
 mod machine;

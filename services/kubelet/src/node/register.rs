@@ -1,9 +1,9 @@
 //! Registers the node and keeps its status true: looked at every few seconds, written when it changed or got old.
 
-use super::news;
 use super::pressure::{self, Pressures};
 use super::runtime::Condition;
 use super::status::{self, Inputs};
+use super::{cloud, news};
 use crate::api::{Events, Nodes};
 use crate::config::Config;
 use crate::cri::Cri;
@@ -69,9 +69,10 @@ impl Registration {
             };
             // Deleted: it is made again.
             registered &= known.is_some();
-            let previous = known.unwrap_or_default();
+            let known = known.unwrap_or_default();
+            let previous = known.conditions.unwrap_or_default();
             let seen = pressure::look(&self.config.root_dir, &self.config.thresholds);
-            let status = status::generate(Inputs {
+            let mut status = status::generate(Inputs {
                 config: &self.config,
                 machine: &self.machine,
                 port: self.port,
@@ -83,6 +84,9 @@ impl Registration {
                 previous: &previous,
                 now: Timestamp::now(),
             });
+            if cloud::owns_addresses(&self.config, &known.addresses.unwrap_or_default()) {
+                status.addresses = None;
+            }
             let outcome = if registered {
                 self.update(&status, &previous, last.as_ref()).await
             } else {
@@ -114,11 +118,10 @@ impl Registration {
         }
     }
 
-    /// The conditions that the API server has of this node: those before a restart, and what others have written since;
-    /// nothing if there is no such node.
-    async fn known(&self) -> Result<Option<Vec<NodeCondition>>> {
+    /// The Node's stored status, which includes what other clients have written; none if the Node does not exist.
+    async fn known(&self) -> Result<Option<NodeStatus>> {
         match self.nodes.get(&self.config.node_name).await {
-            Ok(node) => Ok(Some(node.status.and_then(|status| status.conditions).unwrap_or_default())),
+            Ok(node) => Ok(Some(node.status.unwrap_or_default())),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         }
@@ -194,12 +197,13 @@ impl Registration {
                 effect: effect.clone(),
                 time_added: None,
             })
+            .chain(cloud::taint(config))
             .collect();
         Node {
             metadata: ObjectMeta {
                 name: Some(config.node_name.clone()),
                 labels: Some(labels),
-                annotations: Some(BTreeMap::from([annotation])),
+                annotations: Some([annotation].into_iter().chain(cloud::annotation(config)).collect()),
                 ..ObjectMeta::default()
             },
             spec: Some(NodeSpec {

@@ -1,0 +1,66 @@
+//! What `--cloud-provider=external` leaves to the cloud controller manager.
+
+use k8s_openapi::api::core::v1::{NodeAddress, Taint};
+
+use crate::config::Config;
+
+/// Keeps Pods off a new Node until the cloud controller manager has initialized it.
+pub(super) fn taint(config: &Config) -> Option<Taint> {
+    config.external_cloud_provider.then(|| Taint {
+        key: "node.cloudprovider.kubernetes.io/uninitialized".to_owned(),
+        value: Some("true".to_owned()),
+        effect: "NoSchedule".to_owned(),
+        time_added: None,
+    })
+}
+
+/// Tells the provider which of the instance's addresses is the node's.
+pub(super) fn annotation(config: &Config) -> Option<(String, String)> {
+    let node_ip = config.node_ip.clone().filter(|_| config.external_cloud_provider)?;
+    Some(("alpha.kubernetes.io/provided-node-ip".to_owned(), node_ip))
+}
+
+/// Whether the Node's current addresses take precedence over the kubelet's own. They do not if they lack `--node-ip`: the
+/// node has moved, and must be reachable before the provider notices.
+pub(super) fn owns_addresses(config: &Config, current: &[NodeAddress]) -> bool {
+    let mut node_ips = config.node_ip.iter().flat_map(|list| list.split(','));
+    config.external_cloud_provider
+        && !current.is_empty()
+        && node_ips.all(|ip| current.iter().any(|address| address.address == ip))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::Flags;
+
+    fn config(flags: &[&str]) -> Config {
+        Config::resolve(&Flags::parse_from([&["x", "--node-ip=10.0.0.1"], flags].concat())).unwrap()
+    }
+
+    fn addresses(ips: &[&str]) -> Vec<NodeAddress> {
+        ips.iter().map(|ip| NodeAddress { address: (*ip).to_owned(), type_: "InternalIP".to_owned() }).collect()
+    }
+
+    #[test]
+    fn only_an_external_provider_is_waited_for() {
+        let external = config(&["--cloud-provider=external"]);
+        assert_eq!(taint(&external).unwrap().key, "node.cloudprovider.kubernetes.io/uninitialized");
+        assert_eq!(annotation(&external).unwrap().1, "10.0.0.1");
+        for plain in [config(&[]), config(&["--cloud-provider="])] {
+            assert_eq!((taint(&plain), annotation(&plain)), (None, None));
+            assert!(!owns_addresses(&plain, &addresses(&["10.0.0.1"])));
+        }
+        assert!(Flags::try_parse_from(["x", "--cloud-provider=aws"]).is_err());
+    }
+
+    #[test]
+    fn the_providers_addresses_stay_unless_the_node_has_moved() {
+        let external = config(&["--cloud-provider=external"]);
+        assert!(owns_addresses(&external, &addresses(&["10.0.0.1", "203.0.113.1"])));
+        assert!(!owns_addresses(&external, &addresses(&["10.0.0.2"])));
+        assert!(!owns_addresses(&external, &[]));
+    }
+}
