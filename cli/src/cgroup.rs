@@ -63,7 +63,17 @@ pub(crate) struct Ended {
 /// # Errors
 /// Some cannot be ended.
 pub(crate) fn kill(id: &str, grace: Duration) -> anyhow::Result<Ended> {
-    let roots = roots(id);
+    kill_below(&roots(id), grace)
+}
+
+/// Like [`kill`], for one node.
+pub(crate) fn kill_node(id: &str, n: u8, grace: Duration) -> anyhow::Result<Ended> {
+    let mut roots = roots(id);
+    roots.retain(|root| root.ends_with(format!("trireme-{id}-n{n}")));
+    kill_below(&roots, grace)
+}
+
+fn kill_below(roots: &[PathBuf], grace: Duration) -> anyhow::Result<Ended> {
     let mut ended = Ended::default();
     let mut known = BTreeSet::new();
     let force = Instant::now() + grace;
@@ -90,13 +100,13 @@ pub(crate) fn kill(id: &str, grace: Duration) -> anyhow::Result<Ended> {
             continue;
         }
         // Nothing may make new ones faster than they are ended.
-        set(&roots, "freezer.state", "FROZEN");
-        set(&roots, "cgroup.kill", "1");
+        set(roots, "freezer.state", "FROZEN");
+        set(roots, "cgroup.kill", "1");
         for pid in running {
             process::kill(pid)?;
             known.insert(pid);
         }
-        set(&roots, "freezer.state", "THAWED");
+        set(roots, "freezer.state", "THAWED");
         std::thread::sleep(POLL);
     }
 }

@@ -7,6 +7,7 @@
 //! store.json          the store's cluster token and peer URLs
 //! pki/                keys, certificates, kubeconfigs of components
 //! data/<service>/     one folder a service, owned by it
+//! instances/          one file a node: the cloud-controller's inventory
 //! libexec/            links to the trireme binary, named after the services
 //! loaded-images/      archives from `trireme image load`
 //! logs/<process>.log
@@ -139,6 +140,10 @@ impl State {
 
     pub(crate) fn data(&self, service: &str) -> PathBuf {
         self.root.join("data").join(service)
+    }
+
+    pub(crate) fn instances(&self) -> PathBuf {
+        self.root.join("instances")
     }
 
     pub(crate) fn logs(&self) -> PathBuf {

@@ -119,6 +119,15 @@ pub(crate) fn ensure_namespace(instance: &Instance, n: u8) -> anyhow::Result<()>
     Ok(())
 }
 
+/// Disconnects node `n` from the bridge. Its namespace stays for [`ensure_namespace`], because the relay listens in it.
+pub(crate) fn disconnect(instance: &Instance, n: u8) -> anyhow::Result<()> {
+    let veth = veth(instance, n);
+    if has_link(&veth) {
+        run("ip", &["link", "set", &veth, "down"])?;
+    }
+    Ok(())
+}
+
 /// Takes away whatever carries the id of an instance on this machine: namespaces, links and tables, those that its
 /// network agent and its proxy made too. Everything is tried; what is not there is no error.
 pub(crate) fn remove(id: &str, faults: &mut Faults) {

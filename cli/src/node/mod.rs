@@ -18,6 +18,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use tokio::signal::unix::{SignalKind, signal};
+use trireme_cloud_controller::inventory;
 use trireme_pki::Pair;
 
 use self::kept::Kept;
@@ -56,6 +57,9 @@ pub(crate) struct Options {
     /// The API server's gRPC door, such as `https://api:6444`; without it, the kubeconfigs' server.
     #[arg(long)]
     resources_endpoint: Option<String>,
+    /// The cloud-controller's inventory. The node is listed there until it is stopped, and waits to be initialized.
+    #[arg(long, value_name = "DIR")]
+    instances_dir: Option<PathBuf>,
     /// Directory of image archives (*.tar) to import, in addition to the built-in images.
     #[arg(long)]
     images: Option<PathBuf>,
@@ -74,8 +78,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     machine::take_address(address)?;
     terminal::line(format_args!("this is {name} at {address}"))?;
     let parts = parts(options, &name, address)?;
+    if let Some(directory) = &options.instances_dir {
+        inventory::register(directory, &name, inventory::Entry { address, proxy_health_port: parts.ports.proxy })?;
+    }
     let archives = images::archives(options.images.as_deref())?;
-    let mut processes = [parts.containerd()?, parts.network(), parts.kubelet(), parts.proxy(), parts.local_path()];
+    let kubelet = parts.kubelet(options.instances_dir.is_some());
+    let mut processes = [parts.containerd()?, parts.network(), kubelet, parts.proxy(), parts.local_path()];
     setting::apply(&options.set, &mut processes)?;
     let [containerd, others @ ..] = processes;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -104,7 +112,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
             eprintln!("Pods could not be ended: {error:#}");
         }
         containerd.stop().await;
-        Ok(())
+        // Only after an orderly stop: a node that crashed has not been removed.
+        options.instances_dir.as_ref().map_or(Ok(()), |directory| inventory::deregister(directory, &name))
     })
 }
 

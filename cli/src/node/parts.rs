@@ -144,7 +144,8 @@ impl Parts {
         self.service("network", port, arguments)
     }
 
-    pub(crate) fn kubelet(&self) -> Process {
+    /// With a cloud-controller, a new Node stays tainted until that has initialized it.
+    pub(crate) fn kubelet(&self, has_cloud_controller: bool) -> Process {
         let port = self.ports.kubelet_pages;
         let mut arguments = self.kubelet_client.clone();
         arguments.extend([
@@ -169,6 +170,7 @@ impl Parts {
             "--cluster-domain=cluster.local".to_owned(),
             format!("--health-bind-address={}:{port}", self.pages),
         ]);
+        arguments.extend(has_cloud_controller.then(|| "--cloud-provider=external".to_owned()));
         self.service("kubelet", port, arguments)
     }
 

@@ -2,6 +2,7 @@
 
 use std::{net::Ipv4Addr, path::PathBuf};
 
+use trireme_cloud_controller::inventory;
 use trireme_pki::{AuthorityName, Identity};
 
 use super::services::Plan;
@@ -94,8 +95,17 @@ impl<'a> Node<'a> {
         Ok(self.inside(self.parts()?.network()))
     }
 
-    pub(crate) fn kubelet(&self) -> anyhow::Result<Process> {
-        let mut kubelet = self.parts()?.kubelet();
+    /// Adds the node to the cloud-controller's inventory, where it stays until `down --node` removes it.
+    pub(crate) fn register(&self) -> anyhow::Result<()> {
+        let entry = inventory::Entry { address: self.address(), proxy_health_port: self.port("proxy")? };
+        inventory::register(&self.plan.state.instances(), &self.name(), entry)
+    }
+
+    pub(crate) fn kubelet(&self, has_cloud_controller: bool) -> anyhow::Result<Process> {
+        if has_cloud_controller {
+            self.register()?;
+        }
+        let mut kubelet = self.parts()?.kubelet(has_cloud_controller);
         let resolv_conf = super::loopback::write_resolv_conf(self.plan)?;
         kubelet.arguments.extend(resolv_conf.map(|file| format!("--resolv-conf={}", file.display())));
         Ok(self.inside(kubelet))

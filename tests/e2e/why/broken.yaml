@@ -46,7 +46,7 @@ spec: {selector: {app: nothing}, ports: [{port: 80}]}
 apiVersion: v1
 kind: Service
 metadata: {name: balancer}
-spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]}
+spec: {type: LoadBalancer, loadBalancerIP: 192.0.2.1, selector: {app: web}, ports: [{port: 80}]}
 ---
 apiVersion: v1
 kind: Service

@@ -3,6 +3,8 @@
 //! It works on what it finds: a part that is dead already, or a state directory that is gone, holds nothing up. Whatever
 //! goes wrong, the rest is done nevertheless, and said at the end.
 
+mod node;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -32,12 +34,19 @@ pub(crate) struct Options {
     /// State directory of the cluster.
     #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     state_dir: PathBuf,
+    /// Remove only this node from the cluster, such as node-3. Its Node is deleted and its Pods move; its files are kept.
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
 }
 
 /// Stops the instance. Its data stays for the next `up`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let existing = State::existing(&options.state_dir);
     let _lock = existing.as_ref().map(|state| lock::take(state.root())).transpose()?;
+    if let Some(name) = &options.node {
+        let state = existing.with_context(|| format!("there is no cluster in {}", options.state_dir.display()))?;
+        return node::remove(&state, name);
+    }
     let absent = if existing.is_some() { "" } else { " (no such directory)" };
     // The processes of a deleted directory may still be running.
     let state = existing.map_or_else(|| State::lost(&options.state_dir), Ok)?;

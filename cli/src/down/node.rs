@@ -1,0 +1,36 @@
+//! `trireme down --node`: removes one node, while the rest of the cluster keeps running.
+
+use anyhow::{Context as _, ensure};
+use trireme_cloud_controller::inventory;
+
+use super::{end_pods, unmount_below};
+use crate::{cgroup, cri, faults::Faults, host, process, state::State, terminal};
+
+/// Stops the node's processes and Pods, and takes it out of the instance and the cloud-controller's inventory.
+pub(super) fn remove(state: &State, name: &str) -> anyhow::Result<()> {
+    let mut instance =
+        state.instance()?.with_context(|| format!("there is no cluster in {}", state.root().display()))?;
+    let n = instance.nodes.keys().copied().find(|n| name == format!("node-{n}"));
+    let n = n.with_context(|| format!("the cluster has no node {name:?}; `trireme status` lists its nodes"))?;
+    ensure!(n != 1, "node-1 cannot be removed; `trireme down` stops the whole cluster");
+    ensure!(host::is_root(), "removing a node needs root");
+    // The ID in a copied directory names the original's namespaces and cgroups.
+    ensure!(instance.id == state.id(), "the state directory was moved or copied; run `trireme up` first");
+
+    process::stop(state, &["kubelet", "proxy", "network", "local-path"].map(|service| format!("{service}-{n}")))?;
+    let mut faults = Faults::default();
+    let runtime = [format!("containerd-{n}")];
+    end_pods(state, &runtime, &mut faults);
+    faults.note(process::stop(state, &runtime));
+    let ended = faults.note(cgroup::kill_node(&instance.id, n, cri::GRACE)).unwrap_or_default();
+    faults.note(unmount_below(&[state.node(n), state.run().join(&runtime[0])]));
+    host::remove_pod_namespaces(&ended.namespaces, &mut faults);
+    faults.note(host::disconnect(&instance, n));
+    // Its Pods must not start elsewhere while they may still run here.
+    faults.result()?;
+
+    inventory::deregister(&state.instances(), name)?;
+    instance.nodes.remove(&n);
+    state.write_instance(&instance)?;
+    terminal::line(format_args!("Removed {name}. The cloud-controller deletes its Node once that is NotReady."))
+}

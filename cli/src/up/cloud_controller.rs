@@ -1,0 +1,32 @@
+//! The cloud-controller's process. Its load balancers use the upper half of the bridge's network, so clusters that run side
+//! by side never share an address, and the routes disappear with the bridge.
+
+use std::net::Ipv4Addr;
+
+use trireme_pki::Identity;
+
+use super::{database, node::Node, services::Plan};
+use crate::process::{Process, Ready};
+
+/// The name of the process and of its port.
+pub(super) const NAME: &str = "cloud-controller";
+
+impl Plan<'_> {
+    /// Also registers the nodes as instances.
+    pub(crate) fn cloud_controller(&self) -> anyhow::Result<Process> {
+        for n in self.instance.nodes.keys() {
+            Node::new(self, *n).register()?;
+        }
+        let health = self.ports.get(NAME)?;
+        let [a, b, c] = self.instance.network;
+        let mut arguments = self.client(&Identity::cloud_controller(), Ipv4Addr::LOCALHOST)?;
+        arguments.extend(database::flags(self.state, NAME)?);
+        arguments.extend([
+            "--cloud-provider=local".to_owned(),
+            format!("--instances-dir={}", self.state.instances().display()),
+            format!("--load-balancer-pool={a}.{b}.{c}.128/25"),
+            format!("--health-bind-address=127.0.0.1:{health}"),
+        ]);
+        Ok(self.process(NAME, NAME, arguments, Ready::Http(Ipv4Addr::LOCALHOST, health)))
+    }
+}
