@@ -40,7 +40,8 @@ RUN apt-get update -qq \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends ca-certificates wget \
     && rm -rf /var/lib/apt/lists/* \
     && install -d -o 65532 -g 65532 /pki /var/lib/trireme \
-    && for service in store apiserver scheduler controllers dns metrics-server kubelet network proxy local-path; \
+    && for service in store apiserver scheduler controllers dns metrics-server cloud-controller recorder \
+        kubelet network proxy local-path; \
     do ln -s trireme "/usr/local/bin/trireme-$service"; done
 
 FROM base AS service
@@ -65,18 +66,30 @@ ENTRYPOINT ["trireme-dns"]
 FROM service AS metrics-server
 ENTRYPOINT ["trireme-metrics-server"]
 
+FROM base AS cloud-controller
+RUN apt-get update -qq \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends iproute2 \
+    && rm -rf /var/lib/apt/lists/*
+COPY --from=programs /programs/bin/trireme /usr/local/bin/
+USER 65532:65532
+ENTRYPOINT ["trireme-cloud-controller"]
+
+FROM service AS recorder
+ENTRYPOINT ["trireme-recorder"]
+
 FROM service AS pki
 USER root
 RUN install -d -o 65532 -g 65532 \
     /shares/store-1 /shares/store-2 /shares/store-3 /shares/bus /shares/apiserver /shares/scheduler \
-    /shares/controllers /shares/dns /shares/metrics-server /shares/node /shares/cli
+    /shares/controllers /shares/dns /shares/metrics-server /shares/cloud-controller /shares/recorder \
+    /shares/postgres /shares/node /shares/cli
 USER 65532:65532
 ENTRYPOINT ["trireme", "pki"]
 
 FROM service AS cli
 COPY --from=kubectl /bin/kubectl /usr/local/bin/
 USER root
-RUN ln -s trireme /usr/local/bin/kubectl-why && ln -s trireme /usr/local/bin/kubectl-trace
+RUN for plugin in why trace history; do ln -s trireme "/usr/local/bin/kubectl-$plugin"; done
 USER 65532:65532
 CMD ["bash"]
 

@@ -81,6 +81,8 @@ services:
       - --api-addresses=balancer
       - --store-members=store-1=store-1,store-2=store-2,store-3=store-3
       - --bus-addresses=nats
+      - --recorder-addresses=recorder
+      - --database-addresses=postgres
       - --node-pool=${TRIREME_NETWORK:-10.87}.255.0/27
     volumes:
       - pki:/pki
@@ -93,6 +95,9 @@ services:
       - pki-controllers:/shares/controllers
       - pki-dns:/shares/dns
       - pki-metrics-server:/shares/metrics-server
+      - pki-cloud-controller:/shares/cloud-controller
+      - pki-recorder:/shares/recorder
+      - pki-postgres:/shares/postgres
       - pki-node:/shares/node
       - pki-cli:/shares/cli
 
@@ -172,6 +177,13 @@ services:
       - --requestheader-group-headers=X-Remote-Group
       - --requestheader-extra-headers-prefix=X-Remote-Extra-
       - --encryption-provider-config=/pki/encryption.yaml
+      - --audit-policy-file=/pki/audit-policy.yaml
+      - --audit-webhook-config-file=/pki/audit-webhook.kubeconfig
+      - --audit-webhook-mode=batch
+      - --audit-webhook-batch-max-wait=1s
+      - --audit-webhook-batch-throttle-enable=false
+      - --audit-webhook-initial-backoff=5s
+      - --enable-change-feed
     volumes: ["pki-apiserver:/pki:ro"]
     healthcheck:
       <<: *health
@@ -307,6 +319,99 @@ services:
         limits:
           memory: 256m
 
+  # Gives LoadBalancer Services an address and routes it to the nodes; deletes the Nodes that were scaled away.
+  cloud-controller:
+    <<: *service
+    image: trireme.local/cloud-controller:0.1.0
+    build:
+      target: cloud-controller
+    # It is the router of the load balancers' addresses, in its own network namespace. Docker grants capabilities to root only.
+    user: root
+    cap_add: [NET_ADMIN, DAC_READ_SEARCH]
+    sysctls:
+      net.ipv4.ip_forward: 1
+      net.ipv4.fib_multipath_hash_policy: 1
+    depends_on:
+      balancer: *healthy
+      postgres: *healthy
+    command:
+      - --kubeconfig=/pki/cloud-controller.kubeconfig
+      - --resources-endpoint=https://balancer:6444
+      - --database-url=postgres://trireme@postgres/trireme?sslmode=verify-full&sslrootcert=/pki/ca.crt
+      - --database-password-file=/pki/database-password
+      - --cloud-provider=local
+      - --instances-dir=/instances
+      - --load-balancer-pool=${TRIREME_NETWORK:-10.87}.192.0/24
+      - --load-balancer-interface=eth0
+      - --publish=80=0.0.0.0:8080,443=0.0.0.0:8443
+    ports:
+      - "127.0.0.1:${TRIREME_HTTP_PORT:-8080}:8080"
+      - "127.0.0.1:${TRIREME_HTTPS_PORT:-8443}:8443"
+    volumes: ["pki-cloud-controller:/pki:ro", "instances:/instances:ro"]
+    healthcheck:
+      <<: *health
+      test: [CMD, wget, --no-proxy, -qO, /dev/null, "http://127.0.0.1:10258/readyz"]
+    deploy:
+      resources:
+        limits:
+          memory: 256m
+
+  # Records changes, Events and audit records, for `trireme history` and `trireme audit`.
+  recorder:
+    <<: *service
+    image: trireme.local/recorder:0.1.0
+    build:
+      target: recorder
+    depends_on:
+      balancer: *healthy
+      postgres: *healthy
+    command:
+      - --kubeconfig=/pki/recorder.kubeconfig
+      - --resources-endpoint=https://balancer:6444
+      - --database-url=postgres://trireme@postgres/trireme?sslmode=verify-full&sslrootcert=/pki/ca.crt
+      - --database-password-file=/pki/database-password
+      - --tls-cert-file=/pki/recorder-serving.crt
+      - --tls-private-key-file=/pki/recorder-serving.key
+      - --tls-ca-file=/pki/ca.crt
+      - --requestheader-client-ca-file=/pki/front-proxy-ca.crt
+      - --requestheader-allowed-names=front-proxy-client
+      - --jaeger-url=http://localhost:${TRIREME_JAEGER_PORT:-16686}
+    volumes: ["pki-recorder:/pki:ro"]
+    healthcheck:
+      <<: *health
+      test: [CMD, wget, --no-proxy, -qO, /dev/null, "http://127.0.0.1:10264/readyz"]
+    deploy:
+      resources:
+        limits:
+          memory: 512m
+
+  # The database of the recorder and the cloud-controller.
+  postgres:
+    image: postgres:17.9-bookworm
+    environment:
+      POSTGRES_USER: trireme
+      POSTGRES_PASSWORD_FILE: /pki/database-password
+      # The server must own its directory, and the root of the volume belongs to the image's user.
+      PGDATA: /var/lib/postgresql/data/pgdata
+    restart: unless-stopped
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    user: "65532:65532"
+    command: [postgres, --ssl=on, --ssl-cert-file=/pki/postgres.crt, --ssl-key-file=/pki/postgres.key]
+    tmpfs: ["/tmp:mode=1777", "/run/postgresql:uid=65532,gid=65532"]
+    volumes: ["postgres:/var/lib/postgresql/data", "pki-postgres:/pki:ro"]
+    depends_on:
+      pki:
+        condition: service_completed_successfully
+    healthcheck:
+      <<: *health
+      test: [CMD, pg_isready, --host=127.0.0.1, --username=trireme]
+    deploy:
+      resources:
+        limits:
+          memory: 1g
+
   # A machine of the cluster, with a containerd of its own: docker compose up --detach --scale node=3
   node:
     image: trireme.local/node:0.1.0
@@ -324,6 +429,7 @@ services:
     command:
       - --pool=${TRIREME_NETWORK:-10.87}.255.0/27
       - --resources-endpoint=https://balancer:6444
+      - --instances-dir=/instances
       - --registry-hosts=/etc/containerd/certs.d
       - --set=local-path.default-storage-class=${TRIREME_DEFAULT_STORAGE_CLASS:-true}
       - --set=network.cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
@@ -333,6 +439,7 @@ services:
     tmpfs: [/run, /tmp]
     volumes:
       - nodes:/var/lib/trireme
+      - instances:/instances
       - pki-node:/pki:ro
       - /lib/modules:/lib/modules:ro
       - ${TRIREME_REGISTRY_HOSTS:-./images/node/certs.d}:/etc/containerd/certs.d:ro
@@ -407,7 +514,9 @@ volumes:
   store-2:
   store-3:
   nodes:
+  instances:
   traces:
+  postgres:
   # Authorities and the administrator's kubeconfig. Only `pki` sees it.
   pki:
   pki-store-1:
@@ -419,5 +528,8 @@ volumes:
   pki-controllers:
   pki-dns:
   pki-metrics-server:
+  pki-cloud-controller:
+  pki-recorder:
+  pki-postgres:
   pki-node:
   pki-cli:

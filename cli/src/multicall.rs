@@ -15,6 +15,7 @@ type Main = fn() -> ExitCode;
 
 const SERVICES: &[(&str, Main)] = &[
     ("trireme-apiserver", trireme_apiserver::main),
+    ("trireme-cloud-controller", trireme_cloud_controller::main),
     ("trireme-controllers", trireme_controllers::main),
     ("trireme-dns", trireme_dns::main),
     ("trireme-kubelet", trireme_kubelet::main),
@@ -22,6 +23,7 @@ const SERVICES: &[(&str, Main)] = &[
     ("trireme-metrics-server", trireme_metrics_server::main),
     ("trireme-network", trireme_network::main),
     ("trireme-proxy", trireme_proxy::main),
+    ("trireme-recorder", trireme_recorder::main),
     ("trireme-scheduler", trireme_scheduler::main),
     ("trireme-store", trireme_store::main),
 ];

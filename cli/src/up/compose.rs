@@ -14,23 +14,30 @@ use crate::state::{Instance, State};
 
 const FILE: &str = include_str!("../../../docker-compose.yml");
 /// Flags that differ in a container: addresses, paths and memory limits.
-const PLACES: [&str; 20] = [
+const PLACES: [&str; 27] = [
     "--advertise-address",
     "--advertise-client-urls",
     "--bind-address",
     "--cluster-cidr",
     "--data-dir",
+    "--database-password-file",
+    "--database-url",
     "--etcd-servers",
     "--health-bind-address",
     "--hostname-override",
     "--initial-advertise-peer-urls",
     "--initial-cluster",
     "--initial-cluster-token",
+    "--instances-dir",
+    "--jaeger-url",
     "--listen-client-urls",
     "--listen-metrics-urls",
     "--listen-peer-urls",
+    "--load-balancer-interface",
+    "--load-balancer-pool",
     "--nats-url",
     "--port",
+    "--publish",
     "--quota-backend-bytes",
     "--resources-endpoint",
     "--resources-port",
@@ -79,6 +86,7 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         otlp: None,
         containerd: &options.containerd,
         nats: true,
+        recorder: true,
     };
     let keys = state.pki().display().to_string();
     for (heading, process) in [
@@ -88,6 +96,8 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         ("  controllers:", plan.controllers(1)?),
         ("  dns:", plan.dns()?),
         ("  metrics-server:", plan.metrics_server()?),
+        ("  cloud-controller:", plan.cloud_controller()?),
+        ("  recorder:", plan.recorder()?),
     ] {
         let here = alike(process.arguments.iter().map(|flag| flag.replace(&keys, "/pki")));
         assert_eq!(in_file(heading), here, "{heading}");

@@ -4,11 +4,13 @@
 //! then the kernel's bridge and namespaces, then every process at once, since each waits for what it needs by itself; then
 //! waiting, image import, and the examples.
 
+mod aggregated_api;
+mod cloud_controller;
 #[cfg(test)]
 mod compose;
+mod database;
 mod examples;
 mod loopback;
-mod metrics_api;
 mod node;
 mod options;
 mod place;
@@ -28,7 +30,15 @@ use std::{
 use anyhow::{Context as _, anyhow, bail};
 use trireme_pki::Pki;
 
-use self::{node::Node, options::Part, ports::Ports, screen::Screen, services::Plan, store_identity::StoreIdentity};
+use self::{
+    aggregated_api::{METRICS_SERVER, RECORDER},
+    node::Node,
+    options::Part,
+    ports::Ports,
+    screen::Screen,
+    services::Plan,
+    store_identity::StoreIdentity,
+};
 pub(crate) use self::{node::cleanups, options::Options, place::release_host_network};
 use crate::{
     admin::{self, Admin},
@@ -57,6 +67,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 fn bring_up(options: &Options) -> anyhow::Result<()> {
     let begun = Instant::now();
     let parts = options.parts();
+    let database = options.database_url.as_deref().map(database::Choice::parse).transpose()?;
     let existing = State::existing(&options.state_dir);
     let known = existing.as_ref().map(State::instance).transpose()?.flatten();
     let nodes = known.as_ref().map_or(0, |known| known.nodes.len()).max(options.nodes.into());
@@ -80,6 +91,9 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     let names = services::port_names(instance.store_members, options.controllers, instance.nodes.keys().copied());
     let ports = Ports::choose(&state, &names, &instance.nodes, options)?;
     let pki = Pki::open(&state.pki())?;
+    if let Some(database) = database {
+        database.save(&state)?;
+    }
     let plan = Plan {
         state: &state,
         instance: &instance,
@@ -92,6 +106,8 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         // One that runs goes on to be used, whichever parts are asked for now.
         nats: process::pid(&state, "nats")?.is_some()
             || parts.contains(&Part::Nats) && program::find("nats-server").is_some(),
+        recorder: parts.contains(&Part::Recorder)
+            || !options.no_recorder && process::pid(&state, RECORDER.name)?.is_some(),
     };
     pki.issue(&services::apiserver_identity(&instance))?;
     crate::pki::control_plane(&pki, &[instance.host_address().to_string()])?;
@@ -107,7 +123,10 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         process::stop(&state, &superfluous(process::names(&state)?, &processes))?;
     }
     if options.no_metrics_server {
-        process::stop(&state, &[metrics_api::SERVER.to_owned()])?;
+        process::stop(&state, &[METRICS_SERVER.name.to_owned()])?;
+    }
+    if options.no_recorder {
+        process::stop(&state, &[RECORDER.name.to_owned()])?;
     }
     if parts.contains(&Part::Containerd) {
         if !processes.iter().any(|process| process.name == loopback::RELAY) {
@@ -137,8 +156,10 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
                 screen.step_async(&name, ready::until(&name, &all, &state, TIMEOUT, check)).await?;
             }
         }
-        if parts.contains(&Part::Apiserver) && !instance.nodes.is_empty() {
-            metrics_api::settle(&api, &all, &state, &screen).await?;
+        if parts.contains(&Part::Apiserver) {
+            for server in [METRICS_SERVER, RECORDER] {
+                server.settle(&api, &all, &state, &screen).await?;
+            }
         }
         // In a partial cluster Deployments may never become available.
         for (name, path) in examples::apply(&api, &examples).await?.iter().filter(|_| whole) {
@@ -248,6 +269,9 @@ fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyh
     if has(Part::Containerd) || preflight::on_node(parts) && process::pid(plan.state, loopback::RELAY)?.is_none() {
         processes.extend(loopback::relay(plan, options)?);
     }
+    // A kubelet that waits for a cloud-controller would keep its taint forever without one.
+    let has_cloud_controller =
+        has(Part::CloudController) || process::pid(plan.state, cloud_controller::NAME)?.is_some();
     for n in plan.instance.nodes.keys() {
         let node = Node::new(plan, *n);
         if has(Part::Containerd) {
@@ -257,7 +281,7 @@ fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyh
             processes.push(node.network()?);
         }
         if has(Part::Kubelet) {
-            processes.push(node.kubelet()?);
+            processes.push(node.kubelet(has_cloud_controller)?);
         }
         if has(Part::Proxy) {
             processes.push(node.proxy()?);
@@ -280,6 +304,12 @@ fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyh
     }
     if has(Part::MetricsServer) && !plan.instance.nodes.is_empty() {
         processes.push(plan.metrics_server()?);
+    }
+    if has(Part::CloudController) && !plan.instance.nodes.is_empty() {
+        processes.push(plan.cloud_controller()?);
+    }
+    if has(Part::Recorder) {
+        processes.push(plan.recorder()?);
     }
     setting::apply(&options.set, &mut processes)?;
     Ok(processes)

@@ -18,7 +18,7 @@ pub(super) fn state_flag(state: &State) -> String {
 }
 
 /// The command line.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 pub(crate) struct Options {
     /// Directory for the cluster's data, certificates and logs.
     #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
@@ -53,6 +53,14 @@ pub(crate) struct Options {
     /// Do not run the built-in metrics server, and stop it if it is running.
     #[arg(long)]
     pub(crate) no_metrics_server: bool,
+    /// Do not run the recorder, and stop it if it is running. The recorded history is kept.
+    #[arg(long)]
+    pub(crate) no_recorder: bool,
+    /// Database of the recorder and the cloud-controller: postgres://USER:PASSWORD@HOST/DATABASE, or sqlite for files in
+    /// the state directory [default: the previous choice, else sqlite].
+    // Parsed later, because clap would print a value that it rejects.
+    #[arg(long, value_name = "URL", env = "TRIREME_DATABASE_URL", hide_env_values = true)]
+    pub(crate) database_url: Option<String>,
     /// Directory of image archives (*.tar) to import, in addition to the built-in images.
     #[arg(long, value_name = "DIR")]
     pub(crate) images: Option<PathBuf>,
@@ -91,6 +99,10 @@ pub(crate) enum Part {
     LocalPath,
     /// The metrics server, for `kubectl top` and autoscaling.
     MetricsServer,
+    /// The cloud-controller, for LoadBalancer Services and the nodes' instances.
+    CloudController,
+    /// The recorder, for `trireme history` and `trireme audit`.
+    Recorder,
 }
 
 impl Options {
@@ -104,6 +116,9 @@ impl Options {
         }
         if self.no_metrics_server {
             parts.remove(&Part::MetricsServer);
+        }
+        if self.no_recorder {
+            parts.remove(&Part::Recorder);
         }
         parts
     }

@@ -5,7 +5,7 @@ use std::{fs, net::Ipv4Addr, path::PathBuf};
 use anyhow::Context as _;
 use trireme_pki::{AuthorityName, Identity, Pair, Pki};
 
-use super::{ports::Ports, store_identity::StoreIdentity};
+use super::{database, ports::Ports, store_identity::StoreIdentity};
 use crate::{
     bus,
     node::Containerd,
@@ -27,9 +27,20 @@ pub(crate) struct Plan<'a> {
     pub(crate) containerd: &'a Containerd,
     /// Whether the bus runs.
     pub(crate) nats: bool,
+    /// Whether the recorder runs, and so receives audit events.
+    pub(crate) recorder: bool,
 }
 
 const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
+
+/// What an API server needs for the recorder, besides the audit files. Audit events are batched, so no request waits.
+const RECORDING: [&str; 5] = [
+    "--enable-change-feed",
+    "--audit-webhook-mode=batch",
+    "--audit-webhook-batch-max-wait=1s",
+    "--audit-webhook-batch-throttle-enable=false",
+    "--audit-webhook-initial-backoff=5s",
+];
 
 /// A port's names: `store`, `store-2`, … (clients), `store-peer`, …, `store-health`, ….
 pub(crate) fn store_port(n: u8, role: &str) -> String {
@@ -49,9 +60,10 @@ pub(crate) fn worker(n: u8) -> String {
 /// Every port that the control plane and the nodes need.
 pub(crate) fn port_names(store_members: u8, workers: u8, nodes: impl Iterator<Item = u8>) -> Vec<String> {
     let mut names: Vec<String> =
-        ["resources", "nats", "scheduler", "dns", "dns-health", "metrics-server", "metrics-server-health", "relay"]
-            .map(str::to_owned)
-            .into();
+        ["resources", "nats", "scheduler", "cloud-controller", "relay"].map(str::to_owned).into();
+    for service in ["dns", "metrics-server", "recorder"] {
+        names.extend([service.to_owned(), format!("{service}-health")]);
+    }
     names.extend((1..=workers).map(worker));
     for n in 1..=store_members {
         names.extend(["", "peer", "health"].map(|role| store_port(n, role)));
@@ -198,6 +210,11 @@ impl Plan<'_> {
             format!("--encryption-provider-config={}", self.pki.encryption_config().display()),
         ];
         arguments.extend(self.bus(&store)?);
+        if self.recorder {
+            let recorder = self.ports.get("recorder")?;
+            arguments.extend(crate::pki::audit::configure(self.pki, &self.state.pki(), "127.0.0.1", recorder)?);
+            arguments.extend(RECORDING.map(str::to_owned));
+        }
         Ok(self.process("apiserver", "apiserver", arguments, Ready::Https(port, cluster)))
     }
 
@@ -263,6 +280,25 @@ impl Plan<'_> {
             format!("--health-bind-address=127.0.0.1:{health}"),
         ]);
         Ok(self.process("metrics-server", "metrics-server", arguments, Ready::Http(LOOPBACK, health)))
+    }
+
+    /// Listens on loopback, where only the API server needs it, so that it also runs without nodes.
+    pub(crate) fn recorder(&self) -> anyhow::Result<Process> {
+        let health = self.ports.get("recorder-health")?;
+        let serving = self.pki.issue(&Identity::recorder_serving(&[LOOPBACK.to_string()]))?;
+        let mut arguments = self.client(&Identity::recorder(), LOOPBACK)?;
+        arguments.extend(database::flags(self.state, "recorder")?);
+        arguments.extend([
+            format!("--bind-address={LOOPBACK}"),
+            format!("--secure-port={}", self.ports.get("recorder")?),
+            format!("--tls-cert-file={}", serving.cert.display()),
+            format!("--tls-private-key-file={}", serving.key.display()),
+            format!("--tls-ca-file={}", self.pki.authority_file(AuthorityName::Cluster).display()),
+            format!("--requestheader-client-ca-file={}", self.pki.authority_file(AuthorityName::FrontProxy).display()),
+            "--requestheader-allowed-names=front-proxy-client".to_owned(),
+            format!("--health-bind-address=127.0.0.1:{health}"),
+        ]);
+        Ok(self.process("recorder", "recorder", arguments, Ready::Http(LOOPBACK, health)))
     }
 
     /// How a component reaches the API server at `host`: its kubeconfig and the gRPC door.

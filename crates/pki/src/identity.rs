@@ -74,6 +74,10 @@ impl Identity {
         }
     }
 
+    fn server(file: &str, common_name: &str, addresses: Vec<String>) -> Self {
+        Self { addresses, usage: Usage::Server, ..Self::client(file, AuthorityName::Cluster, common_name, None) }
+    }
+
     /// The API server's serving certificate. The in-cluster names are added to `addresses`.
     #[must_use]
     pub fn apiserver(addresses: &[String], service_address: &str, cluster_domain: &str) -> Self {
@@ -195,14 +199,33 @@ impl Identity {
     /// The metrics server's serving certificate. The aggregator verifies the name of its Service.
     #[must_use]
     pub fn metrics_server_serving() -> Self {
-        Self {
-            file: "metrics-server-serving".to_owned(),
-            authority: AuthorityName::Cluster,
-            common_name: "trireme-metrics-server".to_owned(),
-            organization: None,
-            addresses: vec!["trireme-metrics-server.kube-system.svc".to_owned()],
-            usage: Usage::Server,
-        }
+        let name = "trireme-metrics-server.kube-system.svc".to_owned();
+        Self::server("metrics-server-serving", "trireme-metrics-server", vec![name])
+    }
+
+    /// `system:cloud-controller-manager`.
+    #[must_use]
+    pub fn cloud_controller() -> Self {
+        Self::client("cloud-controller", AuthorityName::Cluster, "system:cloud-controller-manager", None)
+    }
+
+    /// `trireme:recorder`.
+    #[must_use]
+    pub fn recorder() -> Self {
+        Self::client("recorder", AuthorityName::Cluster, "trireme:recorder", None)
+    }
+
+    /// The recorder's serving certificate: for its Service, and for the `addresses` to which API servers send audit events.
+    #[must_use]
+    pub fn recorder_serving(addresses: &[String]) -> Self {
+        let name = "trireme-recorder.kube-system.svc".to_owned();
+        Self::server("recorder-serving", "trireme-recorder", [&[name], addresses].concat())
+    }
+
+    /// The serving certificate of PostgreSQL.
+    #[must_use]
+    pub fn postgres(addresses: &[String]) -> Self {
+        Self::server("postgres", "postgres", addresses.to_vec())
     }
 
     /// A node's kubelet as a client: `system:node:<name>` in `system:nodes`.

@@ -126,11 +126,27 @@ impl Pki {
         if path.exists() {
             return Ok(());
         }
-        let mut bytes = [0_u8; 24];
-        rand::rng().fill_bytes(&mut bytes);
-        let token: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+        let token = random_secret();
         files::write(&path, format!("{token},admin,admin,\"system:masters\"\n").as_bytes(), Secrecy::Secret)
     }
+
+    /// The file with the password of the bundled PostgreSQL, generated if it is missing.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn database_password(&self) -> Result<PathBuf, Error> {
+        let path = self.dir.join("database-password");
+        if !path.exists() {
+            files::write(&path, random_secret().as_bytes(), Secrecy::Secret)?;
+        }
+        Ok(path)
+    }
+}
+
+fn random_secret() -> String {
+    let mut bytes = [0_u8; 24];
+    rand::rng().fill_bytes(&mut bytes);
+    bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 #[cfg(test)]

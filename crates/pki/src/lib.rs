@@ -1,7 +1,6 @@
 //! Keys and certificates: the authorities of a cluster and every identity in it.
 //!
-//! A cluster has three authorities, apart from each other so that a key of one opens nothing of the other
-//! (DESIGN 5, Identities):
+//! A cluster has three authorities, so that a certificate from one is useless where another is trusted:
 //!
 //! | file | signs |
 //! |---|---|

@@ -1,0 +1,105 @@
+//! The databases of the cloud-controller and the recorder: a SQLite file each, or the server that `--database-url` names.
+//!
+//! The choice is saved in the state directory, so that an `up` without the flag does not start over with empty databases.
+
+use std::{fs, io, os::unix::fs::PermissionsExt as _, path::PathBuf};
+
+use anyhow::{Context as _, ensure};
+use trireme_database::Location;
+
+use crate::state::{self, State};
+
+/// The value of `--database-url` that returns to the default.
+const SQLITE: &str = "sqlite";
+
+/// A validated `--database-url`.
+#[derive(Debug)]
+pub(super) enum Choice {
+    Sqlite,
+    Postgres(Location),
+}
+
+impl Choice {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        if text == SQLITE {
+            return Ok(Self::Sqlite);
+        }
+        ensure!(text.starts_with("postgres"), "--database-url must be postgres://USER@HOST/DATABASE or {SQLITE}");
+        text.parse().map(Self::Postgres).context("invalid --database-url")
+    }
+
+    /// Saves the choice. The password goes into a file of its own, which keeps it out of the services' command lines.
+    pub(super) fn save(&self, state: &State) -> anyhow::Result<()> {
+        let files = Files::of(state);
+        let directory = &files.directory;
+        match self {
+            Self::Sqlite if !directory.exists() => Ok(()),
+            Self::Sqlite => fs::remove_dir_all(directory).with_context(|| directory.display().to_string()),
+            Self::Postgres(location) => {
+                fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+                fs::set_permissions(directory, fs::Permissions::from_mode(0o700))?;
+                match location.password() {
+                    Some(password) => state::write_atomically(&files.password, password.as_bytes())?,
+                    None if files.password.exists() => fs::remove_file(&files.password)?,
+                    None => {}
+                }
+                state::write_atomically(&files.url, location.to_string().as_bytes())
+            }
+        }
+    }
+}
+
+/// The flags that give a service its database.
+pub(super) fn flags(state: &State, service: &str) -> anyhow::Result<Vec<String>> {
+    let Files { url, password, .. } = Files::of(state);
+    let url = match fs::read_to_string(&url) {
+        Ok(url) => url,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let file = state.data(service).join(format!("{service}.db"));
+            return Ok(vec![format!("--database-url={}", Location::sqlite(&file)?)]);
+        }
+        Err(error) => return Err(error).with_context(|| url.display().to_string()),
+    };
+    let mut flags = vec![format!("--database-url={url}")];
+    flags.extend(password.exists().then(|| format!("--database-password-file={}", password.display())));
+    Ok(flags)
+}
+
+struct Files {
+    directory: PathBuf,
+    url: PathBuf,
+    password: PathBuf,
+}
+
+impl Files {
+    fn of(state: &State) -> Self {
+        let directory = state.root().join("postgres");
+        Self { url: directory.join("url"), password: directory.join("password"), directory }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_choice_is_saved_and_the_password_stays_out_of_the_flags() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(directory.path()).unwrap();
+        let choose = |url: &str| {
+            Choice::parse(url).unwrap().save(&state).unwrap();
+            flags(&state, "recorder").unwrap()
+        };
+        let default = flags(&state, "recorder").unwrap();
+        assert!(default[0].starts_with("--database-url=sqlite:///") && default[0].ends_with("/recorder.db"));
+
+        let with_password = choose("postgres://me:p%40ss@db/history");
+        assert_eq!(with_password[0], "--database-url=postgres://me@db/history");
+        let file = with_password[1].strip_prefix("--database-password-file=").unwrap();
+        assert_eq!(fs::read_to_string(file).unwrap(), "p@ss");
+
+        assert_eq!(choose("postgres://me@db/history"), ["--database-url=postgres://me@db/history"]);
+        assert_eq!(choose("sqlite"), default);
+        assert!(Choice::parse("mysql://db").is_err());
+    }
+}
