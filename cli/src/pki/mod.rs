@@ -1,27 +1,33 @@
-//! `trireme pki`: the keys and certificates of a cluster, for those who start the services themselves.
+//! `trireme pki`: the keys and certificates of a cluster, for deployments that start the services themselves.
 
+pub(crate) mod audit;
+mod secrets;
 mod shares;
 
 use std::{fs, path::PathBuf};
 
 use anyhow::Context as _;
-use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pki};
+use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pki, Usage};
 
+use self::{
+    secrets::{SecretOptions, Secrets},
+    shares::Share,
+};
 use crate::{bus, node::Pool, terminal};
 
 /// What to certify.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Where the files go.
+    /// Directory for the keys and certificates.
     #[arg(long, default_value = "pki")]
     dir: PathBuf,
     /// Addresses and names of the API server, besides loopback and the in-cluster ones.
     #[arg(long, value_delimiter = ',')]
     api_addresses: Vec<String>,
-    /// `https://host:port` that kubeconfigs name.
+    /// The API server's URL in the kubeconfigs.
     #[arg(long, default_value = "https://127.0.0.1:6443")]
     server: String,
-    /// The same for the administrator's kubeconfig, where it is another.
+    /// The API server's URL in the administrator's kubeconfig; defaults to --server.
     #[arg(long)]
     admin_server: Option<String>,
     /// Store members, `name` or `name=address`.
@@ -30,20 +36,61 @@ pub(crate) struct Options {
     /// Nodes, `name` or `name=address`.
     #[arg(long, value_delimiter = ',')]
     nodes: Vec<String>,
-    /// Every node that can come and go, by the range of their addresses: see `trireme node`.
+    /// Address range of the nodes that `trireme node` starts; each address gets an identity.
     #[arg(long)]
     node_pool: Option<Pool>,
-    /// Names and addresses of the bus; the configuration of its NATS server is written too (`nats.conf`).
+    /// Names and addresses of the NATS server. Also writes its configuration (`nats.conf`).
     #[arg(long, value_delimiter = ',')]
     bus_addresses: Vec<String>,
-    /// Copies what each service has to read into a folder of its own below this one. Authorities' keys stay out of them, but
-    /// for the one that the controllers sign certificates with.
+    /// Names and addresses of the recorder. Also writes the audit policy, and the webhook configuration with which API
+    /// servers send audit events to port 4444 of the first.
+    #[arg(long, value_delimiter = ',')]
+    recorder_addresses: Vec<String>,
+    /// Names and addresses of PostgreSQL. Also generates its password (`database-password`).
+    #[arg(long, value_delimiter = ',')]
+    database_addresses: Vec<String>,
+    /// Also issue a client certificate in the group system:monitoring, and serving certificates for the metrics endpoints of
+    /// the scheduler, the controllers and the cloud-controller.
+    #[arg(long)]
+    monitoring: bool,
+    /// Copy each service's files into its own directory below this one. Only the controllers get a CA's key.
     #[arg(long)]
     shares: Option<PathBuf>,
+    #[command(flatten)]
+    secrets: SecretOptions,
 }
 
-/// Makes what is missing.
+impl Options {
+    fn member_names(&self) -> Vec<&str> {
+        self.store_members.iter().map(|member| split(member).0).collect()
+    }
+}
+
+/// Generates what is missing or about to expire, and distributes it.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    match &options.secrets.secret {
+        Some(name) => {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(generate_in_secrets(options, name))?;
+        }
+        None => generate(options)?,
+    }
+    if let Some(shares) = &options.shares {
+        shares::copy(&options.dir, shares, &options.member_names())?;
+    }
+    terminal::line(format_args!("keys and certificates are in {}", options.dir.display()))
+}
+
+async fn generate_in_secrets(options: &Options, name: &str) -> anyhow::Result<()> {
+    let members = options.member_names();
+    let shares = options.secrets.secret_shares.iter().map(|service| Share::for_secret(service, &members));
+    let shares = shares.collect::<Result<_, _>>()?;
+    let secrets = Secrets::restore(name, &options.secrets, shares, &options.dir).await?;
+    generate(options)?;
+    secrets.save().await
+}
+
+fn generate(options: &Options) -> anyhow::Result<()> {
     let pki = Pki::open(&options.dir)?;
     control_plane(&pki, &options.api_addresses)?;
     for member in &options.store_members {
@@ -64,24 +111,54 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         Identity::dns(),
         Identity::local_path(),
         Identity::metrics_server(),
+        Identity::cloud_controller(),
+        Identity::recorder(),
     ] {
         component(&pki, &options.dir, &options.server, &identity)?;
+    }
+    if let Some(recorder) = options.recorder_addresses.first() {
+        pki.issue(&Identity::recorder_serving(&options.recorder_addresses))?;
+        audit::configure(&pki, &options.dir, recorder, audit::RECORDER_PORT)?;
+    }
+    if !options.database_addresses.is_empty() {
+        pki.issue(&Identity::postgres(&options.database_addresses))?;
+        pki.database_password()?;
+    }
+    if options.monitoring {
+        monitoring(&pki)?;
     }
     let admin_server = options.admin_server.as_ref().unwrap_or(&options.server);
     admin(&pki, admin_server)?.write(&options.dir.join("admin.kubeconfig"))?;
     if !options.bus_addresses.is_empty() {
-        let members: Vec<String> = options.store_members.iter().map(|member| split(member).0.to_owned()).collect();
+        let members: Vec<String> = options.member_names().into_iter().map(str::to_owned).collect();
         let mut text = bus::configuration(&pki, "0.0.0.0:4222", &members, &options.bus_addresses)?;
-        // For who asks the server itself whether it is well.
+        // For health checks.
         text += "http: \"127.0.0.1:8222\"\n";
         let file = options.dir.join("nats.conf");
         fs::write(&file, text).with_context(|| file.display().to_string())?;
     }
-    if let Some(shares) = &options.shares {
+    if options.shares.is_some() || options.secrets.secret.is_some() {
         admin(&pki, &options.server)?.write(&options.dir.join("cli.kubeconfig"))?;
-        shares::copy(&options.dir, shares, options.store_members.iter().map(|member| split(member).0))?;
     }
-    terminal::line(format_args!("keys and certificates are in {}", options.dir.display()))
+    Ok(())
+}
+
+/// The certificates with which Prometheus scrapes the services. It connects by address, so it verifies the name `localhost`,
+/// which the certificates of the API server and the store have too.
+fn monitoring(pki: &Pki) -> anyhow::Result<()> {
+    let client = Identity::user("trireme:monitoring", Some("system:monitoring"));
+    pki.issue(&Identity { file: "monitoring".to_owned(), ..client })?;
+    for service in ["scheduler", "controllers", "cloud-controller"] {
+        pki.issue(&Identity {
+            file: format!("{service}-metrics"),
+            authority: AuthorityName::Cluster,
+            common_name: format!("trireme-{service}"),
+            organization: None,
+            addresses: vec!["localhost".to_owned()],
+            usage: Usage::Server,
+        })?;
+    }
+    Ok(())
 }
 
 /// The certificates of the API server and of the operator.

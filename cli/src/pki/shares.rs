@@ -1,12 +1,14 @@
-//! Who reads what of the keys and certificates: a folder for each service and each store member, so that one that is broken
-//! into gives away no more than its own name. Two are exceptions. Any node can come up as any of the pool, so all of them
-//! share the identities of all. And the controllers sign certificates and service account tokens, so they have both keys.
+//! Which files each service gets, so that a compromised service exposes no identity but its own.
+//!
+//! There are three exceptions. Any node can start as any node of the pool, so all nodes share their identities. The store's
+//! members share theirs when they are Pods of one StatefulSet. And the controllers sign certificates and service account
+//! tokens, so they have both signing keys.
 
 use std::{fs, io, path::Path};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 
-/// Each service's folder, and the files that it reads: names, or beginnings of names with a `*`.
+/// Each service's files: names, or prefixes that end in `*`.
 const SHARES: &[(&str, &[&str])] = &[
     ("bus", &["store-ca.crt", "bus.*", "nats.conf"]),
     (
@@ -20,43 +22,84 @@ const SHARES: &[(&str, &[&str])] = &[
             "sa.*",
             "tokens.csv",
             "encryption.yaml",
+            "audit-*",
         ],
     ),
-    ("controllers", &["ca.crt", "ca.key", "sa.key", "controllers.*"]),
-    ("scheduler", &["ca.crt", "scheduler.*"]),
+    ("controllers", &["ca.crt", "ca.key", "sa.key", "controllers*"]),
+    ("scheduler", &["ca.crt", "scheduler*"]),
     ("dns", &["ca.crt", "dns.*"]),
     ("metrics-server", &["ca.crt", "front-proxy-ca.crt", "metrics-server*"]),
+    ("cloud-controller", &["ca.crt", "cloud-controller*", "database-password"]),
+    ("recorder", &["ca.crt", "front-proxy-ca.crt", "recorder*", "database-password"]),
+    ("postgres", &["postgres.*", "database-password"]),
     ("node", &["ca.crt", "kubelet-*", "local-path.*", "proxy.*"]),
     ("cli", &["cli.kubeconfig"]),
 ];
 
-/// Brings the folders below `shares` up to date; that of a store member has its name. A file that is read meanwhile is the
-/// old one or the new one.
-pub(super) fn copy<'a>(dir: &Path, shares: &Path, members: impl Iterator<Item = &'a str>) -> anyhow::Result<()> {
+/// Shares that exist only as Secrets. With `--shares`, their files stay in the PKI directory.
+const SECRET_SHARES: &[(&str, &[&str])] =
+    &[("admin", &["admin.kubeconfig"]), ("monitoring", &["ca.crt", "store-ca.crt", "monitoring.*"])];
+
+/// The files of one service.
+pub(super) struct Share {
+    pub(super) name: String,
+    patterns: Vec<String>,
+}
+
+impl Share {
+    fn new(name: &str, patterns: &[&str]) -> Self {
+        Self { name: name.to_owned(), patterns: patterns.iter().map(|&pattern| pattern.to_owned()).collect() }
+    }
+
+    fn store(name: &str, authorities: &[&str], members: &[&str]) -> Self {
+        let mut share = Self::new(name, authorities);
+        for member in members {
+            share.patterns.extend([format!("store-{member}.crt"), format!("store-{member}.key")]);
+        }
+        share
+    }
+
+    /// The share of a name in `--secret-shares`. `store` is for all members, and has the CA of their metrics' clients.
+    pub(super) fn for_secret(name: &str, members: &[&str]) -> anyhow::Result<Self> {
+        let known = || SHARES.iter().chain(SECRET_SHARES);
+        if let Some((_, patterns)) = known().find(|(service, _)| *service == name) {
+            return Ok(Self::new(name, patterns));
+        }
+        if name != "store" {
+            let names: Vec<&str> = known().map(|(service, _)| *service).collect();
+            bail!("--secret-shares: unknown service {name:?}; expected store, {}", names.join(", "));
+        }
+        Ok(Self::store(name, &["store-ca.crt", "ca.crt"], members))
+    }
+
+    pub(super) fn contains(&self, file: &str) -> bool {
+        let matches =
+            |pattern: &String| pattern.strip_suffix('*').map_or(pattern == file, |prefix| file.starts_with(prefix));
+        self.patterns.iter().any(matches)
+    }
+}
+
+/// Updates one directory below `shares` per service and per store member. Each file is replaced atomically.
+pub(super) fn copy(dir: &Path, shares: &Path, members: &[&str]) -> anyhow::Result<()> {
+    let names = file_names(dir)?;
+    let services = SHARES.iter().map(|(service, patterns)| Share::new(service, patterns));
+    let members = members.iter().map(|member| Share::store(member, &["store-ca.crt"], &[member]));
+    for share in services.chain(members) {
+        let target = shares.join(&share.name);
+        fs::create_dir_all(&target).with_context(|| target.display().to_string())?;
+        for name in names.iter().filter(|name| share.contains(name)) {
+            replace(&dir.join(name), &target.join(name)).with_context(|| target.join(name).display().to_string())?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn file_names(dir: &Path) -> anyhow::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         names.extend(entry?.file_name().into_string());
     }
-    for (service, patterns) in SHARES {
-        share(dir, &names, &shares.join(service), patterns)?;
-    }
-    for member in members {
-        let (cert, key) = (format!("store-{member}.crt"), format!("store-{member}.key"));
-        share(dir, &names, &shares.join(member), &["store-ca.crt", &cert, &key])?;
-    }
-    Ok(())
-}
-
-fn share(dir: &Path, names: &[String], folder: &Path, patterns: &[&str]) -> anyhow::Result<()> {
-    fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-    for name in names.iter().filter(|name| patterns.iter().any(|pattern| matches(pattern, name))) {
-        replace(&dir.join(name), &folder.join(name)).with_context(|| folder.join(name).display().to_string())?;
-    }
-    Ok(())
-}
-
-fn matches(pattern: &str, name: &str) -> bool {
-    pattern.strip_suffix('*').map_or(pattern == name, |beginning| name.starts_with(beginning))
+    Ok(names)
 }
 
 fn replace(from: &Path, to: &Path) -> io::Result<()> {
@@ -79,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn who_signs_is_given_an_authoritys_key_and_nobody_else() {
+    fn only_the_controllers_get_a_ca_key() {
         let folder = tempfile::tempdir().unwrap();
         let (dir, shares) = (folder.path().join("pki"), folder.path().join("shares"));
         let line = [
@@ -89,6 +132,9 @@ mod tests {
             "--store-members=store-1=s1,store-2=s2",
             "--node-pool=10.87.255.0/30",
             "--bus-addresses=nats",
+            "--recorder-addresses=recorder",
+            "--database-addresses=postgres",
+            "--monitoring",
         ]
         .map(str::to_owned);
         super::super::run(&super::super::options(&line)).unwrap();
@@ -111,6 +157,11 @@ mod tests {
             ("node", "proxy.kubeconfig"),
             ("node", "local-path.kubeconfig"),
             ("metrics-server", "metrics-server-serving.key"),
+            ("apiserver", "audit-webhook.kubeconfig"),
+            ("recorder", "recorder-serving.key"),
+            ("cloud-controller", "database-password"),
+            ("postgres", "postgres.key"),
+            ("scheduler", "scheduler-metrics.key"),
         ] {
             assert!(has(service, name), "{service} lacks {name}");
         }
@@ -119,5 +170,15 @@ mod tests {
             let mode = fs::metadata(shares.join(key)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{key}");
         }
+    }
+
+    #[test]
+    fn the_stores_secret_has_all_members_keys_but_not_its_cas() {
+        let store = Share::for_secret("store", &["a", "b"]).unwrap();
+        assert!(store.contains("store-a.key") && store.contains("store-b.key") && store.contains("store-ca.crt"));
+        assert!(!store.contains("store-ca.key") && !store.contains("ca.key"));
+
+        let error = Share::for_secret("etcd", &[]).err().unwrap();
+        assert!(error.to_string().contains("unknown service \"etcd\"; expected store, bus"), "{error}");
     }
 }
