@@ -59,15 +59,19 @@ pub(crate) struct Feed(pub(crate) Client);
 impl Feed {
     /// The changes after a revision. Fails with 410 if they were compacted, or `store` is not the present store.
     pub(crate) async fn changes(&self, store: &str, after: i64) -> Result<Page, Error> {
-        self.get("changes", [("store", store), ("after", &after.to_string())]).await
+        self.get("changes", &[("store", store), ("after", &after.to_string())]).await
     }
 
-    /// The objects at a revision; 0 selects the oldest one that is available.
-    pub(crate) async fn objects(&self, revision: i64, continue_key: &str) -> Result<Page, Error> {
-        self.get("objects", [("revision", &revision.to_string()), ("continue", continue_key)]).await
+    /// The objects at a revision; 0 selects the oldest available one from which no change up to `after` is repeated.
+    pub(crate) async fn objects(&self, revision: i64, after: i64, continue_key: &str) -> Result<Page, Error> {
+        self.get(
+            "objects",
+            &[("revision", &revision.to_string()), ("after", &after.to_string()), ("continue", continue_key)],
+        )
+        .await
     }
 
-    async fn get(&self, resource: &str, parameters: [(&str, &str); 2]) -> Result<Page, Error> {
+    async fn get(&self, resource: &str, parameters: &[(&str, &str)]) -> Result<Page, Error> {
         let query = Serializer::new(String::new()).extend_pairs(parameters).finish();
         self.0.get_json(&format!("{PATH}/{resource}?{query}")).await
     }

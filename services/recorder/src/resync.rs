@@ -22,10 +22,11 @@ async fn record_snapshot(pipeline: &Pipeline, mut cursor: Cursor) -> Result<(), 
     let mut recorded = Recorded(pipeline.db.live_objects().await?);
     let (mut position, mut continue_key) = (Position::default(), String::new());
     loop {
-        let page = pipeline.feed.objects(position.revision, &continue_key).await?;
+        let page = pipeline.feed.objects(position.revision, cursor.position.revision, &continue_key).await?;
         let time_micros = position.time_micros.max(page.time_micros);
         position = Position { store: page.store, revision: page.revision, time_micros };
-        let entries = page.items.into_iter().filter(|entry| recorded.is_new(entry)).collect();
+        let entries = page.items.into_iter().filter(|entry| recorded.is_new(entry));
+        let entries = entries.map(|entry| dated_after(&cursor.position, entry)).collect();
         cursor = pipeline.append(cursor, Batch { entries, position: None, gap: None }).await?;
         if !page.more {
             break;
@@ -71,6 +72,14 @@ impl Recorded {
     }
 }
 
+/// A version that a restore brought back is current from now on, not from when it was first written.
+fn dated_after(gap_start: &Position, mut entry: Entry) -> Entry {
+    if entry.resource != EVENTS && entry.time_micros <= gap_start.time_micros {
+        entry.time_micros = now_micros();
+    }
+    entry
+}
+
 fn gap(from: &Position, to: &Position) -> Gap {
     let is_first = from.store.is_empty();
     let reason = if is_first {
@@ -97,6 +106,15 @@ mod tests {
         assert!(recorded.is_new(&entry(Action::Observed, "added", 9)));
         let deletions = recorded.deletions(&Position::default());
         assert_eq!(deletions.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>(), ["gone"]);
+    }
+
+    #[test]
+    fn a_restored_version_does_not_rewrite_the_past() {
+        let gap_start = Position { time_micros: 50, ..Position::default() };
+        let dated =
+            |time_micros| dated_after(&gap_start, Entry { time_micros, ..entry(Action::Observed, "a", 1) }).time_micros;
+        assert_eq!(dated(60), 60);
+        assert!(dated(40) > 60);
     }
 
     #[test]

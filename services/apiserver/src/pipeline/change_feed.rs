@@ -33,7 +33,9 @@ impl Engine {
         let text = |name| request.param(name).unwrap_or_default();
         let page = match info.resource.as_str() {
             "changes" => reader.changes(text("store"), revision(request, "after")?).await?,
-            "objects" => reader.snapshot(revision(request, "revision")?, text("continue")).await?,
+            "objects" => {
+                reader.snapshot(revision(request, "revision")?, revision(request, "after")?, text("continue")).await?
+            }
             _ => return Err(Status::unknown_resource()),
         };
         Ok(Answer::Raw(RawAnswer {

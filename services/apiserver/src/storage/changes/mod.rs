@@ -98,14 +98,15 @@ impl Reader<'_> {
     }
 
     /// A page of all objects at a revision. Revision 0 selects the oldest one that can still be read, from which the log
-    /// continues.
-    pub(crate) async fn snapshot(&self, revision: i64, after: &str) -> Result<Page, Error> {
+    /// continues, or the current one if that is older than `seen`: the log would repeat what the consumer has.
+    pub(crate) async fn snapshot(&self, revision: i64, seen: i64, after: &str) -> Result<Page, Error> {
         let (store, head) = self.head().await?;
         if revision > 0 {
             return self.objects(store, revision, after).await;
         }
         let oldest = compactor::compacted(self.client, self.deadline).await?.clamp(1, head.max(1));
-        match self.objects(store.clone(), oldest, after).await {
+        let start = if oldest < seen { head } else { oldest };
+        match self.objects(store.clone(), start, after).await {
             // The store was compacted further than the API servers know, as it is after a restore.
             Err(Error::Compacted) => self.objects(store, head, after).await,
             result => result,
