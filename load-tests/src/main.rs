@@ -4,6 +4,7 @@
 //! - `node` ([`startup`], [`memory`], [`pods`]): what an instance of one node costs and how quick it is (root, containerd);
 //! - `tracing` ([`tracing`]): what it costs to record traces;
 //! - `workers` ([`workers`]): how the throughput and the memory of controller workers go with their number;
+//! - `recorder` ([`recorder`]): what the recorder costs, and how its queries scale;
 //! - `api` ([`api`]): the API server beside kube-apiserver.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command that prints")]
 
@@ -11,6 +12,7 @@ mod api;
 mod memory;
 mod pods;
 mod processor;
+mod recorder;
 mod startup;
 mod tracing;
 mod workers;
@@ -46,6 +48,8 @@ enum What {
     },
     /// Controller workers, one to eight of them.
     Workers(workers::Options),
+    /// Write throughput with and without the recorder, and history queries as the database grows.
+    Recorder(recorder::Options),
     /// Our API server beside kube-apiserver, each over its own store.
     Api(api::Options),
 }
@@ -58,6 +62,7 @@ fn main() -> anyhow::Result<()> {
         What::Node => node(&runtime),
         What::Tracing { rounds } => runtime.block_on(tracing::measure(rounds)),
         What::Workers(options) => runtime.block_on(workers::measure(&options)),
+        What::Recorder(options) => runtime.block_on(recorder::measure(&options)),
         What::Api(options) => runtime.block_on(api::measure(&options)),
     }
 }

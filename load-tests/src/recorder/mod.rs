@@ -1,0 +1,46 @@
+//! What the recorder costs the API server, and how its queries scale with the database. Both use SQLite.
+
+mod queries;
+mod writes;
+
+use anyhow::Context as _;
+use http::Request;
+use kube::Client;
+use serde_json::Value;
+use trireme_testkit::{Cluster, Options as Up};
+
+/// The size of the benchmark.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Turns of writing for each of the two clusters.
+    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Length of a turn.
+    #[arg(long, default_value_t = 5)]
+    seconds: u64,
+    /// Concurrent writers.
+    #[arg(long, default_value_t = 16)]
+    clients: usize,
+    /// Rows for the second measurement of queries. The first has a tenth of them.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(i64).range(1000..))]
+    rows: i64,
+}
+
+/// Prints both tables.
+pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
+    let recorded = || Cluster::up(Up::new("--only store,apiserver,recorder"));
+    writes::measure(options, [Cluster::up(Up::new("--only store,apiserver"))?, recorded()?]).await?;
+    println!();
+    queries::measure(options.rows, &recorded()?).await
+}
+
+/// The history of a ConfigMap in the default namespace.
+async fn history(client: &Client, name: &str) -> anyhow::Result<Value> {
+    let path = format!("/apis/history.trireme.dev/v1/namespaces/default/histories/configmaps:{name}");
+    client.request(Request::get(path).body(Vec::new())?).await.context("history")
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}

@@ -1,0 +1,85 @@
+//! Write throughput of two clusters, one with a recorder. They take turns, so that other load on the machine affects both.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use futures::future::try_join_all;
+use http::{Method, Request};
+use kube::Client;
+use serde_json::json;
+use trireme_testkit::Cluster;
+
+use super::{Options, history, median};
+use crate::processor;
+
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const VALUE_BYTES: usize = 1024;
+/// Lets the recorder finish a turn's work. Its CPU time counts for that turn.
+const SETTLE: Duration = Duration::from_millis(2500);
+
+struct Turn {
+    writes: f64,
+    seconds: f64,
+    cpu_seconds: f64,
+}
+
+/// `clusters` are the one without a recorder and the one with it.
+pub(super) async fn measure(options: &Options, clusters: [Cluster; 2]) -> anyhow::Result<()> {
+    let clients = [crate::client(&clusters[0]).await?, crate::client(&clusters[1]).await?];
+    let mut turns = [Vec::new(), Vec::new()];
+    // Round 0 warms up.
+    for round in 0..=options.rounds {
+        for index in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
+            let turn = turn(options, &clusters[index], &clients[index]).await?;
+            turns[index].extend((round > 0).then_some(turn));
+        }
+        // A recorder that fell behind would look cheap.
+        let history = history(&clients[1], "load-0").await?;
+        ensure!(history["recordedUntil"].is_null() && history["gaps"] == json!([]), "the recorder did not keep up");
+    }
+    println!("| recorder | writes a second | relative, median of {} | CPU time a write |", options.rounds);
+    println!("|---|---|---|---|");
+    for (name, own) in ["without", "with"].into_iter().zip(&turns) {
+        let sum = |of: fn(&Turn) -> f64| own.iter().map(of).sum::<f64>();
+        let pairs = own.iter().zip(&turns[0]);
+        let relative =
+            median(pairs.map(|(own, base)| (own.writes / own.seconds) / (base.writes / base.seconds)).collect());
+        let writes = sum(|turn| turn.writes);
+        let (rate, cpu) = (writes / sum(|turn| turn.seconds), sum(|turn| turn.cpu_seconds) / writes * 1e6);
+        println!("| {name} | {rate:.0} | {relative:.3} | {cpu:.0} µs |");
+    }
+    Ok(())
+}
+
+async fn turn(options: &Options, cluster: &Cluster, client: &Client) -> anyhow::Result<Turn> {
+    let pids = cluster.processes()?.iter().map(|name| cluster.pid(name)).collect::<anyhow::Result<Vec<_>>>()?;
+    let (start, cpu_before) = (Instant::now(), processor::used(&pids)?);
+    let end = start + Duration::from_secs(options.seconds);
+    let writes: u32 =
+        try_join_all((0..options.clients).map(|index| write(client, index, end))).await?.into_iter().sum();
+    let seconds = start.elapsed().as_secs_f64();
+    tokio::time::sleep(SETTLE).await;
+    Ok(Turn { writes: writes.into(), seconds, cpu_seconds: processor::used(&pids)? - cpu_before })
+}
+
+/// Creates, updates and deletes a ConfigMap until `end`. Returns the number of writes.
+async fn write(client: &Client, index: usize, end: Instant) -> anyhow::Result<u32> {
+    let name = format!("load-{index}");
+    let own = format!("{CONFIG_MAPS}/{name}");
+    let object =
+        |fill: &str| json!({"metadata": {"name": name}, "data": {"key": fill.repeat(VALUE_BYTES)}}).to_string();
+    let requests = [
+        (Method::POST, CONFIG_MAPS, object("a")),
+        (Method::PUT, &own, object("b")),
+        (Method::DELETE, &own, String::new()),
+    ];
+    let mut writes = 0;
+    while Instant::now() < end {
+        for (method, path, body) in &requests {
+            let request = Request::builder().method(method).uri(*path).header("content-type", "application/json");
+            client.request_text(request.body(body.clone().into_bytes())?).await?;
+            writes += 1;
+        }
+    }
+    Ok(writes)
+}
