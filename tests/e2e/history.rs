@@ -53,11 +53,11 @@ fn a_broken_deployment_is_traced_to_its_change(cluster: &Cluster) -> anyhow::Res
     let container = json!({"name": "echo", "image": "trireme.local/none:1", "imagePullPolicy": "Never"});
     let patch = json!({"spec": {"template": {"spec": {"containers": [container]}}}}).to_string();
     let patched = cluster.kubectl_with(&["patch", "deploy/web", "--as=ann", "-o=json", "-p", &patch], "")?.json()?;
-    let revision = patched["metadata"]["resourceVersion"].as_str().context("no resourceVersion")?;
+    let revision: i64 = patched["metadata"]["resourceVersion"].as_str().context("no resourceVersion")?.parse()?;
 
     let change = poll::until("the change is recorded", LONG, || {
         let changes = changes(cluster, "deployment/web --skip-status")?;
-        changes.into_iter().find(|change| change["revision"].to_string() == revision).context("not yet")
+        changes.into_iter().find(|change| change["revision"] == revision).context("not yet")
     })?;
     assert_eq!(change["user"], "ann");
     assert!(change["impersonator"].is_string(), "{change}");

@@ -1,0 +1,223 @@
+//! The recorder on PostgreSQL and on SQLite: outages under load lose and repeat nothing, and a gap is shown.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, Patch, PatchParams};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+use trireme_testkit::{Cluster, Options, Output, kubectl, poll, program};
+
+use crate::postgres::Postgres;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const WRITERS: usize = 3;
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+
+#[test]
+fn each_change_is_recorded_once_on_postgres() -> anyhow::Result<()> {
+    let runtime = Runtime::new()?;
+    let _context = runtime.enter();
+    let postgres = runtime.block_on(Postgres::start())?;
+    suite(&runtime, &postgres.url(), |load| {
+        postgres.kill()?;
+        load.advance()?;
+        runtime.block_on(postgres.restart())
+    })
+}
+
+#[test]
+fn each_change_is_recorded_once_on_sqlite() -> anyhow::Result<()> {
+    // SQLite runs in the recorder, and is killed with it.
+    suite(&Runtime::new()?, "sqlite", |_| Ok(()))
+}
+
+fn suite(runtime: &Runtime, url: &str, database_outage: impl Fn(&Load) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    // No trace is sampled: a change must get its user without one.
+    let options = format!("--only store,apiserver,recorder --set apiserver.trace-sampling=0 --database-url {url}");
+    let cluster = Cluster::up(Options::new(&options))?;
+
+    let load = runtime.block_on(Load::start(&cluster))?;
+    load.advance()?;
+    database_outage(&load)?;
+    load.advance()?;
+    cluster.kill("recorder")?;
+    load.advance()?;
+    cluster.start()?;
+    load.advance()?;
+    let acknowledged = runtime.block_on(load.stop())?;
+
+    changes_appear_once(&cluster, &acknowledged)?;
+    requests_appear_once(&cluster, &acknowledged.concat())?;
+    a_compacted_period_is_a_gap(&cluster, acknowledged[0].len())?;
+    retention_leaves_the_latest_versions(&cluster)
+}
+
+fn changes_appear_once(cluster: &Cluster, acknowledged: &[Vec<i64>]) -> anyhow::Result<()> {
+    for (writer, revisions) in acknowledged.iter().enumerate() {
+        let history = history(cluster, &format!("load-{writer}"))?;
+        assert_eq!(&self::revisions(&history["changes"]), revisions);
+        assert!(list(&history["changes"]).all(|change| change["user"] != ""), "{history}");
+        assert_eq!(history["gaps"], json!([]));
+    }
+    Ok(())
+}
+
+/// API servers retry audit batches only for a while. On a slow machine an outage can outlast that, and is then a gap.
+fn requests_appear_once(cluster: &Cluster, acknowledged: &[i64]) -> anyhow::Result<()> {
+    poll::until("the audit log is complete or has a gap", TIMEOUT, || {
+        let log =
+            trireme(cluster, "audit --resource configmaps -n default --verb patch --limit 10000 -o json")?.json()?;
+        let recorded = revisions(&log["records"]);
+        let distinct: BTreeSet<i64> = recorded.iter().copied().collect();
+        assert_eq!(recorded.len(), distinct.len(), "a request is recorded twice");
+        ensure!(
+            distinct == acknowledged.iter().copied().collect() || log["gaps"] != json!([]),
+            "{} records",
+            recorded.len()
+        );
+        Ok(())
+    })
+}
+
+fn a_compacted_period_is_a_gap(cluster: &Cluster, earlier_changes: usize) -> anyhow::Result<()> {
+    cluster.kill("recorder")?;
+    for command in
+        ["label configmap load-0 step=1", "label configmap load-0 step=2 --overwrite", "delete configmap load-1"]
+    {
+        cluster.kubectl(command)?.ok()?;
+    }
+    compact(cluster)?;
+    cluster.start()?;
+
+    let changed = history(cluster, "load-0")?;
+    let later: Vec<&Value> = list(&changed["changes"]).skip(earlier_changes).collect();
+    assert!(matches!(later[..], [found] if found["action"] == "Observed" && found["user"] == ""), "{later:?}");
+    assert!(later[0]["diff"].as_str().is_some_and(|diff| diff.contains("step: \"2\"")), "{later:?}");
+    let deleted = history(cluster, "load-1")?;
+    assert_eq!(list(&deleted["changes"]).last().context("no changes")?["action"], "Deleted");
+    let text = trireme(cluster, "history configmap/load-2")?.ok()?;
+    assert!(text.contains("gap: records from") && text.contains("were compacted"), "{text}");
+    Ok(())
+}
+
+/// Compacts the store past all earlier writes, with an API server that runs only for that.
+fn compact(cluster: &Cluster) -> anyhow::Result<()> {
+    let marker = cluster.kubectl("create configmap marker -o json")?.json()?;
+    let revision = marker["metadata"]["resourceVersion"].as_str().context("no resourceVersion")?;
+    cluster.kill("apiserver")?;
+    let mut up = Command::new(program()?);
+    up.args(["up", "--no-examples", "--only=store,apiserver", "--set=apiserver.etcd-compaction-interval=500ms"]);
+    up.arg("--set=apiserver.enable-change-feed=true").arg("--state-dir").arg(cluster.state());
+    kubectl::run(up, "")?.ok()?;
+    poll::until("the store is compacted", TIMEOUT, || {
+        let feed = cluster.kubectl(&format!("get --raw /apis/feed.trireme.dev/v1/changes?after={revision}"))?;
+        ensure!(feed.stderr.contains("Expired"), "{feed:?}");
+        Ok(())
+    })?;
+    cluster.kill("apiserver")
+}
+
+/// Restarts the recorder with less room than the history takes.
+fn retention_leaves_the_latest_versions(cluster: &Cluster) -> anyhow::Result<()> {
+    for fill in ["a", "b", "c"] {
+        let patch = json!({"data": {"large": fill.repeat(400_000)}}).to_string();
+        cluster.kubectl_with(&["patch", "configmap", "marker", "--patch-file=/dev/stdin"], &patch)?.ok()?;
+    }
+    let latest = *revisions(&history(cluster, "marker")?["changes"]).last().context("no changes")?;
+    cluster.kill("recorder")?;
+    let mut up = Command::new(program()?);
+    up.args(["up", "--no-examples", "--only=recorder", "--set=recorder.retention-size=1Mi", "--state-dir"]);
+    up.arg(cluster.state());
+    kubectl::run(up, "")?.ok()?;
+    poll::until("old versions are deleted", TIMEOUT, || {
+        ensure!(revisions(&history(cluster, "marker")?["changes"]) == [latest]);
+        ensure!(revisions(&history(cluster, "load-2")?["changes"]).len() == 1);
+        ensure!(trireme(cluster, "history configmap/load-1")?.stderr.contains("retention has deleted"));
+        Ok(())
+    })
+}
+
+/// Writers that each apply a ConfigMap again and again.
+struct Load {
+    writers: Vec<JoinHandle<anyhow::Result<Vec<i64>>>>,
+    writes: Arc<AtomicUsize>,
+    stopped: Arc<AtomicBool>,
+}
+
+impl Load {
+    async fn start(cluster: &Cluster) -> anyhow::Result<Self> {
+        let _installed_before = rustls::crypto::ring::default_provider().install_default();
+        let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
+        let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+        let api = Api::namespaced(config.try_into()?, "default");
+        let (writes, stopped) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
+        let spawn =
+            |writer| tokio::spawn(write(api.clone(), format!("load-{writer}"), writes.clone(), stopped.clone()));
+        Ok(Self { writers: (0..WRITERS).map(spawn).collect(), writes, stopped })
+    }
+
+    /// Waits for more writes than fit between two of the recorder's polls.
+    fn advance(&self) -> anyhow::Result<()> {
+        let target = self.writes.load(Ordering::Relaxed) + 15 * WRITERS;
+        poll::until("writes are acknowledged", TIMEOUT, || {
+            // `stop` reports why a writer failed.
+            ensure!(self.writes.load(Ordering::Relaxed) >= target || self.writers.iter().any(JoinHandle::is_finished));
+            Ok(())
+        })
+    }
+
+    /// The acknowledged revisions of each writer.
+    async fn stop(self) -> anyhow::Result<Vec<Vec<i64>>> {
+        self.stopped.store(true, Ordering::Relaxed);
+        futures::future::try_join_all(self.writers).await?.into_iter().collect()
+    }
+}
+
+async fn write(
+    api: Api<ConfigMap>,
+    name: String,
+    writes: Arc<AtomicUsize>,
+    stopped: Arc<AtomicBool>,
+) -> anyhow::Result<Vec<i64>> {
+    let mut revisions = Vec::new();
+    while !stopped.load(Ordering::Relaxed) {
+        let data = json!({"count": revisions.len().to_string(), "awkward": "\0'\\$1?"});
+        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});
+        let written = api.patch(&name, &PatchParams::apply("load"), &Patch::Apply(object)).await?;
+        revisions.push(written.metadata.resource_version.context("no resourceVersion")?.parse()?);
+        writes.fetch_add(1, Ordering::Relaxed);
+        tokio::time::sleep(WRITE_INTERVAL).await;
+    }
+    Ok(revisions)
+}
+
+/// A ConfigMap's whole history, once the recorder has caught up.
+fn history(cluster: &Cluster, name: &str) -> anyhow::Result<Value> {
+    poll::until("the recorder has caught up", TIMEOUT, || {
+        let history = trireme(cluster, &format!("history configmap/{name} --limit 0 -o json"))?.json()?;
+        ensure!(history["recordedUntil"].is_null(), "{}", cluster.log("recorder"));
+        Ok(history)
+    })
+}
+
+fn trireme(cluster: &Cluster, line: &str) -> anyhow::Result<Output> {
+    let mut command = Command::new(program()?);
+    command.args(line.split_whitespace()).env("KUBECONFIG", cluster.kubeconfig());
+    kubectl::run(command, "")
+}
+
+fn revisions(records: &Value) -> Vec<i64> {
+    list(records).filter_map(|record| record["revision"].as_i64()).collect()
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
