@@ -67,9 +67,14 @@ pub struct Config {
     /// CA bundle for verifying members.
     #[arg(long)]
     pub peer_trusted_ca_file: Option<PathBuf>,
-    /// URLs for /metrics, /livez and /readyz, without TLS.
+    /// URLs for /metrics, /livez and /readyz. An https URL uses --cert-file and serves /metrics to clients with a
+    /// certificate; an http URL serves it to this host only.
     #[arg(long, value_delimiter = ',')]
     pub listen_metrics_urls: Vec<Url>,
+    /// CA bundle for verifying clients of an https metrics URL, so that they need no access to the data. Defaults to
+    /// --trusted-ca-file.
+    #[arg(long)]
+    pub metrics_trusted_ca_file: Option<PathBuf>,
     /// Maximum number of log entries between snapshots. Each entry is one batch of writes.
     #[arg(long, default_value_t = SNAPSHOT_COUNT)]
     pub snapshot_count: usize,

@@ -8,7 +8,7 @@ use trireme_bus::Bus;
 use trireme_service::health::Scope;
 use trireme_service::tasks::OnPanic;
 use trireme_service::tls::{self, Authorities, ClientAuth, Identity};
-use trireme_service::{CancellationToken, Context};
+use trireme_service::{CancellationToken, Context, pages};
 use trireme_telemetry::Hop;
 use url::Url;
 
@@ -72,10 +72,10 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
         context.tasks.spawn_until_shutdown("publisher", OnPanic::Log, publish::run(node.clone(), bus, election));
     }
     for url in &config.listen_metrics_urls {
-        context.serve_pages(&address(url)?, None).await.map_err(|e| Error::Config(e.to_string()))?;
+        context.serve_pages(&address(url)?, metrics_tls(&config, url)?).await.map_err(bad)?;
     }
     if config.listen_metrics_urls.is_empty() {
-        context.serve_pages("", None).await.map_err(|e| Error::Config(e.to_string()))?;
+        context.serve_pages("", None).await.map_err(bad)?;
     }
 
     let outcome = tokio::select! {
@@ -179,6 +179,23 @@ fn server_tls(cert: &File, key: &File, ca: &File, required: bool) -> Result<Opti
         None => ClientAuth::None,
     };
     tls::server_config(&identity, &clients, tls::ALPN_H2).map(Some).map_err(bad)
+}
+
+/// A client certificate is optional in the handshake, because a kubelet's probe has none.
+fn metrics_tls(config: &Config, url: &Url) -> Result<Option<pages::Tls>> {
+    if url.scheme() != "https" {
+        return Ok(None);
+    }
+    let (Some(cert), Some(key)) = (&config.cert_file, &config.key_file) else {
+        return Err(Error::Config(format!("{url}: https needs --cert-file and --key-file")));
+    };
+    let identity = Identity::from_files(cert, key).map_err(bad)?;
+    let clients = match config.metrics_trusted_ca_file.as_ref().or(config.trusted_ca_file.as_ref()) {
+        Some(ca) => ClientAuth::Optional(Authorities::from_file(ca).map_err(bad)?),
+        None => ClientAuth::None,
+    };
+    let config = tls::server_config(&identity, &clients, &["http/1.1"]).map_err(bad)?;
+    Ok(Some(pages::Tls { config, guard: None }))
 }
 
 fn peer_client_tls(config: &Config) -> Result<Option<Arc<rustls::ClientConfig>>> {
