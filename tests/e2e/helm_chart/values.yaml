@@ -1,0 +1,11 @@
+# As few processes as show the behavior: the test runs two control planes on one machine.
+apiserver: { replicas: 1 }
+scheduler: { replicas: 1 }
+controllers:
+  replicas: 1
+  extraArgs: [--shards=8]
+jaeger: { sampling: 0.25 }
+monitoring:
+  serviceMonitor: { enabled: true }
+  prometheusRule: { enabled: true }
+  dashboard: { enabled: true }
