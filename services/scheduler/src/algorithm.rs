@@ -1,4 +1,4 @@
-//! Finding a node for a pod: filter, then score, then take the best.
+//! Selects a node for a Pod: runs the filter plugins, then the score plugins, and takes the highest score.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use crate::framework::{Ask, Check, Prepared, Rejection, Reservation};
 use crate::model::NodeInfo;
 use crate::plugins::Profile;
 
-/// Clusters of fewer nodes are searched whole.
+/// In a smaller cluster every node is evaluated.
 const FEW_NODES: usize = 100;
 
-/// Chooses among nodes that are equally good.
+/// Chooses among nodes with equal scores.
 pub trait TieBreak: Send {
     /// A number below `count`.
     fn pick(&mut self, count: usize) -> usize;
@@ -44,12 +44,12 @@ impl TieBreak for First {
 pub struct Feasible<'a> {
     /// The nodes; never empty.
     pub nodes: Vec<&'a NodeInfo>,
-    /// How many nodes were looked at.
+    /// How many nodes were evaluated.
     pub evaluated: usize,
 }
 
-/// Finds the nodes that the pod can run on. `start` is the node that the search begins with; where a cluster is so large
-/// that only a part is searched, it moves on, so that all nodes get their turn.
+/// Finds the nodes that the Pod can run on. The search begins at `start`, and advances it when only part of a large cluster
+/// is evaluated, so that all nodes get a turn.
 pub fn filter<'a>(profile: &Profile, ask: Ask<'a>, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
     CycleState::new(profile, ask)?.filter(start)
 }
@@ -121,7 +121,7 @@ impl<'a> CycleState<'a> {
     }
 }
 
-/// Takes the best of the nodes.
+/// Selects the node with the highest score.
 pub fn score<'a>(profile: &Profile, ask: Ask<'a>, feasible: &[&'a NodeInfo], ties: &mut dyn TieBreak) -> &'a NodeInfo {
     let totals = totals(profile, ask, feasible);
     let best = totals.iter().copied().max().unwrap_or_default();
@@ -145,7 +145,7 @@ pub fn totals<'a>(profile: &Profile, ask: Ask<'a>, feasible: &[&'a NodeInfo]) ->
     totals
 }
 
-/// How many nodes are enough to choose from: all of a small cluster, a part of a large one.
+/// How many feasible nodes end the search: all of a small cluster, a percentage of a large one.
 fn enough_nodes(count: usize) -> usize {
     if count < FEW_NODES {
         return count.max(1);

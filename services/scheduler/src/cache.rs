@@ -1,7 +1,7 @@
-//! What the scheduler knows of the cluster: nodes, the pods on them, and the pods that it has just placed itself.
+//! The scheduler's view of the cluster: nodes, their Pods, and the Pods that it has just placed.
 //!
-//! A pod that was placed is *assumed*: it takes its room on the node at once, long before the binding is seen in the
-//! watch. Seeing it confirms it; a binding that fails forgets it.
+//! A placed Pod is *assumed*: it counts against its node's resources at once, before the binding appears in the watch. The
+//! watch event confirms it, and a failed binding removes it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use k8s_openapi::api::core::v1::Node;
 use crate::model::{LabelMap, NodeInfo, PodInfo, Storage};
 use crate::snapshot::Snapshot;
 
-/// What the scheduler knows of the cluster.
+/// The scheduler's view of the cluster.
 #[derive(Debug, Default)]
 pub struct Cache {
     nodes: BTreeMap<String, Arc<NodeInfo>>,
-    /// Pods by uid, those on nodes that are not known too.
+    /// Pods by UID, including those on unknown nodes.
     pods: HashMap<String, Placed>,
-    /// Pods that others make room for, by uid, with the node.
+    /// Preempting Pods by UID, with their nominated nodes.
     nominated: HashMap<String, (Arc<PodInfo>, String)>,
     namespaces: Arc<BTreeMap<String, LabelMap>>,
     storage: Arc<Storage>,
@@ -33,7 +33,7 @@ struct Placed {
 // === impl Cache ===
 
 impl Cache {
-    /// A node came or changed.
+    /// Adds or updates a node.
     pub fn set_node(&mut self, node: Arc<Node>) {
         let mut info = NodeInfo::new(node);
         match self.nodes.get(info.name()) {
@@ -48,35 +48,35 @@ impl Cache {
         self.nodes.insert(info.name().to_owned(), Arc::new(info));
     }
 
-    /// A node went.
+    /// Removes a node.
     pub fn remove_node(&mut self, name: &str) {
         self.nodes.remove(name);
     }
 
-    /// A node as it is known.
+    /// The cached node.
     pub fn node(&self, name: &str) -> Option<&Arc<NodeInfo>> {
         self.nodes.get(name)
     }
 
-    /// A bound pod came or changed; it may have been assumed before.
+    /// Adds or updates a bound Pod, which may have been assumed.
     pub fn set_pod(&mut self, pod: Arc<PodInfo>) {
         let node = pod.node_name().to_owned();
         self.place(pod, node, false);
     }
 
-    /// A pod was placed, and its binding is on the way.
+    /// Counts a Pod against a node while its binding is in flight.
     pub fn assume(&mut self, pod: Arc<PodInfo>, node: &str) {
         self.place(pod, node.to_owned(), true);
     }
 
-    /// A binding failed: unless the pod was seen bound meanwhile, it takes no room any more.
+    /// Removes an assumed Pod after its binding has failed. A Pod that was seen bound meanwhile stays.
     pub fn forget(&mut self, uid: &str) {
         if self.pods.get(uid).is_some_and(|placed| placed.assumed) {
             self.remove_pod(uid);
         }
     }
 
-    /// All assumed pods are forgotten: their bindings are another scheduler's business now.
+    /// Removes all assumed Pods, because another scheduler has taken over.
     pub fn forget_all(&mut self) {
         let assumed: Vec<String> =
             self.pods.iter().filter(|(_, placed)| placed.assumed).map(|(uid, _)| uid.clone()).collect();
@@ -95,17 +95,17 @@ impl Cache {
         self.pods.get(uid).map(|placed| &placed.pod)
     }
 
-    /// Others make room for the pod on the node: pods that are not more important do without it.
+    /// Reserves the node's resources for a preempting Pod against Pods of equal or lower priority.
     pub fn nominate(&mut self, pod: Arc<PodInfo>, node: &str) {
         self.nominated.insert(pod.uid().to_owned(), (pod, node.to_owned()));
     }
 
-    /// Nobody makes room for the pod any more.
+    /// Removes a Pod's nomination.
     pub fn unnominate(&mut self, uid: &str) {
         self.nominated.remove(uid);
     }
 
-    /// A pod went.
+    /// Removes a Pod.
     pub fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
         let placed = self.pods.remove(uid)?;
         if let Some(node) = self.nodes.get_mut(&placed.node) {
@@ -122,12 +122,12 @@ impl Cache {
         self.pods.insert(pod.uid().to_owned(), Placed { pod, node, assumed });
     }
 
-    /// A namespace came or changed its labels.
+    /// Records a namespace's labels.
     pub fn set_namespace(&mut self, name: &str, labels: Option<&LabelMap>) {
         Arc::make_mut(&mut self.namespaces).insert(name.to_owned(), labels.cloned().unwrap_or_default());
     }
 
-    /// A namespace went.
+    /// Removes a namespace.
     pub fn remove_namespace(&mut self, name: &str) {
         Arc::make_mut(&mut self.namespaces).remove(name);
     }
@@ -142,7 +142,7 @@ impl Cache {
         Arc::make_mut(&mut self.storage)
     }
 
-    /// The cluster as it is for a pod: with the room taken that is made for pods at least as important.
+    /// A snapshot in which nominated Pods of equal or higher priority count against their nodes.
     pub fn snapshot_for(&self, pod: &PodInfo) -> Snapshot {
         let mut snapshot = self.snapshot();
         for (uid, (other, node)) in &self.nominated {
@@ -156,7 +156,7 @@ impl Cache {
         snapshot
     }
 
-    /// The cluster as it is now.
+    /// A snapshot of the cluster.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::new(self.nodes.values().cloned().collect(), self.namespaces.clone())
             .with_storage(self.storage.clone())

@@ -7,31 +7,30 @@ use trireme_service::CommonArgs;
 
 /// The scheduler's flags.
 #[derive(Debug, Clone, clap::Parser)]
-#[command(name = "trireme-scheduler", about = "Places pods on nodes.", disable_version_flag = true)]
+#[command(name = "trireme-scheduler", about = "Assigns Pods to nodes.", disable_version_flag = true)]
 pub struct Config {
-    /// Flags of every service.
+    /// Flags that all services share.
     #[command(flatten)]
     pub common: CommonArgs,
-    /// How the API server is reached.
+    /// The connection to the API server.
     #[command(flatten)]
     pub client: ClientArgs,
-    /// Whether the scheduler may be one of several: it then schedules while it holds the claim. There is always a claim,
-    /// so this is accepted and changes nothing.
+    /// Ignored: leader election is always enabled.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = clap::ArgAction::Set)]
     pub leader_elect: bool,
-    /// A holder of the claim that gave no sign for this long has lost it.
+    /// Duration of the leader's lease: how long after its last renewal another scheduler takes over.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = trireme_service::args::parse_duration)]
     pub claim_duration: Duration,
-    /// Address, certificate and clients of the health and metrics pages.
+    /// The listener for the health and metrics endpoints.
     #[command(flatten)]
     pub serving: trireme_service::ServingArgs,
-    /// Port of the health and metrics pages; 0 serves none.
+    /// Port for the health and metrics endpoints; 0 disables them.
     #[arg(long, value_name = "PORT", default_value_t = 10259)]
     pub secure_port: u16,
-    /// Pods that name this scheduler are placed.
+    /// Schedule the Pods with this spec.schedulerName.
     #[arg(long, value_name = "NAME", default_value = "default-scheduler")]
     pub scheduler_name: String,
-    /// A placement joins the trace of what caused it if that is no older.
+    /// Maximum age of a write whose trace a scheduling attempt joins; an older one is only linked.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = trireme_service::args::parse_duration)]
     pub trace_window: Duration,
 }

@@ -1,24 +1,24 @@
-//! Why a pod found no node, and the sentence that says it.
+//! Why a Pod is unschedulable, and the message that reports it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::framework::Rejection;
 
-/// Why a pod found no node.
+/// Why a Pod is unschedulable.
 #[derive(Debug, Clone, Default)]
 pub struct Unschedulable {
     /// How many nodes there are.
     pub nodes: usize,
-    /// Why none of them would do, where that does not depend on the node.
+    /// The reason for rejecting all nodes, if it does not depend on the node.
     pub refusal: Option<String>,
-    /// Why each node that was looked at would not do, by name.
+    /// Why each evaluated node was rejected, by name.
     pub rejections: BTreeMap<String, Rejection>,
-    /// Why the others would not.
+    /// Why the remaining nodes were not evaluated.
     pub absent: Option<String>,
-    /// The plugins that stood in the way; what helps one of them is worth a new try.
+    /// The plugins that rejected the Pod. An event that helps one of them requeues it.
     pub plugins: BTreeSet<&'static str>,
-    /// What came of looking for pods that could go.
+    /// The outcome of preemption, as text.
     pub preemption: String,
 }
 
@@ -49,7 +49,7 @@ impl Unschedulable {
         self.nodes == 0
     }
 
-    /// How often each reason was given, as the sentence has it.
+    /// The number of nodes per reason, as the message lists them.
     fn histogram(&self) -> Vec<String> {
         let mut reasons: BTreeMap<&str, usize> = BTreeMap::new();
         for reason in self.rejections.values().flat_map(|rejection| &rejection.reasons) {

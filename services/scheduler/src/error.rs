@@ -1,12 +1,12 @@
-//! What keeps the scheduler from starting.
+//! Startup errors.
 
-/// What keeps the scheduler from starting.
+/// Startup errors.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server cannot be reached with what the flags say.
+    /// The client configuration is invalid.
     #[error(transparent)]
     Client(#[from] trireme_client::Error),
-    /// The pages cannot be served.
+    /// The health and metrics endpoints cannot be served.
     #[error(transparent)]
     Service(#[from] trireme_service::Error),
 }

@@ -1,9 +1,8 @@
-//! What a plugin is. The algorithm knows plugins by these traits only, and a plugin knows nothing of the others.
+//! The plugin traits. The algorithm knows plugins only by these, and plugins do not know each other.
 //!
-//! A plugin is asked once per pod to prepare; what it prepares then judges node after node. Preparing is where work
-//! that does not depend on the node is done, and where a plugin that has nothing to say about the pod steps out.
-//! The prepared [`Check`] is the plugin's cycle state. Once a node is chosen it can leave a [`Reservation`], which carries
-//! that state through Reserve, PreBind and Permit.
+//! A plugin prepares once per Pod, which is Kubernetes' PreFilter and PreScore: it does the work that does not depend on the
+//! node, or skips the Pod. The prepared [`Check`] is the plugin's cycle state and is called for each node. Once a node is
+//! chosen it can leave a [`Reservation`], which carries that state through Reserve, PreBind and Permit.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -16,54 +15,54 @@ use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{NodeInfo, PodInfo};
 use crate::snapshot::Snapshot;
 
-/// The most that a score can be.
+/// The highest normalized score.
 pub const MAX_SCORE: i64 = 100;
 
-/// A pod that wants a node.
+/// The input of one scheduling attempt.
 #[derive(Debug, Clone, Copy)]
 pub struct Ask<'a> {
     /// The pod.
     pub pod: &'a PodInfo,
     /// The cluster.
     pub snapshot: &'a Snapshot,
-    /// The pods that this one is a replica of: those of its Services and of its controller.
+    /// Selects the Pod's sibling replicas: the Pods of its Services and of its controller.
     pub replicas: &'a Selector,
 }
 
 /// Why a pod can't run on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
-    /// The reasons, as people read them.
+    /// The reasons, for the Pod's condition and Event.
     pub reasons: Vec<String>,
-    /// Whether it could run there if other pods went.
+    /// Whether preempting other Pods could make the node feasible.
     pub preemptible: bool,
 }
 
 impl Rejection {
-    /// No pod that goes would help.
+    /// A rejection that preemption cannot resolve.
     pub fn lasting(reason: impl Into<String>) -> Self {
         Self { reasons: vec![reason.into()], preemptible: false }
     }
 
-    /// It could run there if other pods went.
+    /// A rejection that preemption may resolve.
     pub fn preemptible(reason: impl Into<String>) -> Self {
         Self { reasons: vec![reason.into()], preemptible: true }
     }
 }
 
-/// What a filter has to say about a pod.
+/// The result of a filter's preparation.
 pub enum Prepared<'a> {
-    /// Nothing: it can run on every node.
+    /// Every node passes.
     Skip,
-    /// It depends on the node.
+    /// Each node must be checked.
     Check(Box<dyn Check + 'a>),
-    /// It depends on the node, and only these come into question.
+    /// Only these nodes can pass, and each must be checked.
     Only(BTreeSet<String>, Box<dyn Check + 'a>),
-    /// It can run nowhere.
+    /// No node passes, for this reason.
     Refuse(String),
 }
 
-/// Judges nodes for one pod.
+/// Filters nodes for one Pod.
 pub trait Check {
     /// Whether the pod can run on the node.
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection>;
@@ -106,15 +105,15 @@ pub enum Permit {
     Deny(String),
 }
 
-/// Says on which nodes a pod can run.
+/// A filter plugin: decides on which nodes a Pod can run.
 pub trait Filter: Send + Sync {
-    /// The plugin's name, as Kubernetes has it.
+    /// The plugin's name in Kubernetes.
     fn name(&self) -> &'static str;
 
-    /// Looks at the pod.
+    /// Computes the cycle state (PreFilter).
     fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a>;
 
-    /// Whether a pod that this plugin kept off every node may find one after the event.
+    /// Whether the event may make a Pod schedulable that this plugin rejected (a queueing hint).
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool;
 
     /// Like [`Self::helps`], for a change of a storage object.
@@ -123,21 +122,21 @@ pub trait Filter: Send + Sync {
     }
 }
 
-/// Compares nodes for one pod.
+/// Scores nodes for one Pod.
 pub trait Rate {
-    /// How well the node suits, in the plugin's own units.
+    /// The node's raw score.
     fn rate(&self, node: &NodeInfo) -> i64;
 
-    /// Brings the scores of all nodes into 0 to [`MAX_SCORE`].
+    /// Scales the scores of all nodes to the range from 0 to [`MAX_SCORE`].
     fn normalize(&self, _nodes: &[&NodeInfo], _scores: &mut [i64]) {}
 }
 
-/// Says which node suits a pod best.
+/// A score plugin: ranks the feasible nodes.
 pub trait Score: Send + Sync {
-    /// The plugin's name, as Kubernetes has it.
+    /// The plugin's name in Kubernetes.
     fn name(&self) -> &'static str;
 
-    /// Looks at the pod and the nodes that it can run on; `None` where no node is better than another.
+    /// Computes the cycle state (PreScore); `None` if all nodes would score the same.
     fn prepare<'a>(&self, ask: Ask<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>>;
 }
 

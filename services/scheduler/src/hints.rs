@@ -1,4 +1,4 @@
-//! What happens in the cluster, as far as it may help a pod that found no node.
+//! The cluster events that may make an unschedulable Pod schedulable.
 
 use std::sync::Arc;
 
@@ -8,39 +8,39 @@ use trireme_client::Change;
 
 use crate::model::{NodeInfo, PodInfo};
 
-/// Something that happened.
+/// A change of a node or a Pod.
 #[derive(Debug, Clone)]
 pub enum ClusterEvent {
-    /// A node came (`old` is none), or changed in something that matters.
+    /// A node was added (`old` is `None`), or changed in a way that affects scheduling.
     Node {
-        /// As it was.
+        /// The previous version.
         old: Option<Arc<NodeInfo>>,
-        /// As it is, without its pods' room.
+        /// The new version, without its Pods.
         new: Arc<NodeInfo>,
     },
-    /// A node went.
+    /// A node was deleted.
     NodeGone(Arc<NodeInfo>),
     /// A pod was bound.
     PodBound(Arc<PodInfo>),
-    /// A bound pod changed its labels or asks for less.
+    /// A bound Pod changed its labels or lowered its requests.
     PodChanged {
-        /// As it was.
+        /// The previous version.
         old: Arc<PodInfo>,
-        /// As it is.
+        /// The new version.
         new: Arc<PodInfo>,
     },
-    /// A bound pod went.
+    /// A bound Pod was deleted.
     PodGone {
         /// The pod.
         pod: Arc<PodInfo>,
-        /// The node that has its room now, if that is known.
+        /// The node whose resources it has released, if that node is known.
         node: Option<Arc<NodeInfo>>,
     },
-    /// The pod itself, which found no node, changed.
+    /// The unschedulable Pod itself changed.
     PodItself {
-        /// As it was.
+        /// The previous version.
         old: Arc<PodInfo>,
-        /// As it is.
+        /// The new version.
         new: Arc<PodInfo>,
     },
 }
@@ -61,7 +61,7 @@ pub enum StorageEvent {
 // === impl ClusterEvent ===
 
 impl ClusterEvent {
-    /// A node came or changed; `None` where nothing changed that a pod's placement depends on.
+    /// The event for an added or updated node; `None` if the change does not affect scheduling.
     pub fn node(old: Option<&Arc<NodeInfo>>, new: &Arc<Node>) -> Option<Self> {
         let new = Arc::new(NodeInfo::new(new.clone()));
         if let Some(old) = old
@@ -81,7 +81,7 @@ impl ClusterEvent {
         matches!(self, Self::Node { old, new } if old.as_ref().is_none_or(|old| old.labels() != new.labels()))
     }
 
-    /// Whether a node came.
+    /// Whether a node was added.
     pub fn is_new_node(&self) -> bool {
         matches!(self, Self::Node { old: None, .. })
     }

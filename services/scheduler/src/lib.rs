@@ -1,19 +1,18 @@
-//! The scheduler: finds a node for every pod that has none.
+//! The scheduler: assigns a node to every Pod that has none.
 //!
-//! The core is pure: a [`snapshot`] of the cluster and a pod go in, a node or a [`diagnosis`] comes out. [`plugins`]
-//! decide (filters which nodes will do, scores which is best), [`algorithm`] asks them, [`preemption`] says who would
-//! have to go. What waits is in the [`queue`], what is known and what was just placed in the [`cache`]; both are
-//! plain data too.
+//! The core is pure: it takes a Pod and a [`snapshot`] of the cluster, and returns a node or a [`diagnosis`]. The
+//! [`algorithm`] runs the filter and score [`plugins`], and [`preemption`] selects victims. Pending Pods are in the
+//! [`queue`], and nodes with their bound and assumed Pods in the [`cache`]; both are plain data.
 //!
-//! Actors: one scheduling actor (`driver`) owns queue and cache. It hears informers and its own tasks, tries one pod at a
-//! time, and never waits for the network: bindings and messages to people are written by tasks that report back.
+//! One actor (`driver`) owns the queue and the cache. It receives informer events, schedules one Pod at a time, and never
+//! waits for the network: bindings and status updates are written by tasks.
 //!
 //! Invariants:
-//! - Of several schedulers one schedules: the holder of the claim, once its informers have seen the claim. All its writes
-//!   are fenced. Losing the claim pauses.
-//! - A pod takes its room in the cache before its binding is written, and gives it back if that fails, so two pods never
-//!   get the same room.
-//! - A pod that found no node is tried again when something happened that may help, and after five minutes in any case.
+//! - Only the holder of the lease schedules, and only once its informers have caught up with that lease. All its writes are
+//!   fenced, and losing the lease pauses it.
+//! - A Pod is assumed in the cache before its binding is written, and forgotten if that fails, so two Pods never get the same
+//!   resources.
+//! - An unschedulable Pod is retried after an event that may help it, and after five minutes in any case.
 //!
 //! Not implemented: dynamic resources, extenders, profiles, resizing in place.
 
@@ -42,12 +41,12 @@ use trireme_client::{Client, Clock, ShardLease, Tasks, claims, delegation};
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
-/// Runs the scheduler until it is asked to end.
+/// Runs the scheduler until shutdown.
 pub async fn run(context: Context, config: Config) -> Result<(), Error> {
     let client = Client::new(trireme_client::Config::from_args(&config.client, "kube-scheduler")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     let reachable = context.health.flag("apiserver", Scope::Ready);
-    reachable.fail("the API server was not reached yet");
+    reachable.fail("waiting for the API server");
     let guard = delegation::guard(&config.serving, &tasks)?;
     context.serve_secure_pages(&config.serving, config.secure_port, guard).await?;
 

@@ -1,7 +1,7 @@
-//! Preemption: which pods could go so that a more important one fits.
+//! Preemption: selects the Pods to evict so that one of higher priority fits.
 //!
-//! For each node that would do without some of its pods: take all less important ones off, see whether the pod fits
-//! then, and put back as many as possible, the most important first. Of the nodes, the one whose victims hurt least.
+//! On each node where it could help, all Pods of lower priority are removed. If the Pod then fits, as many as possible are
+//! added back, highest priority first. The node whose victims cause the least disruption is chosen.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,38 +15,38 @@ use crate::framework::{Ask, Prepared, Rejection};
 use crate::model::{NodeInfo, PodInfo};
 use crate::plugins::Profile;
 
-/// Pods that want to stay together in some number.
+/// What preemption needs of a PodDisruptionBudget.
 #[derive(Debug, Clone)]
 pub struct Budget {
     /// Namespace of the budget and its pods.
     pub namespace: String,
     /// Its pods.
     pub selector: Selector,
-    /// How many of them may go.
+    /// How many of them may be disrupted.
     pub allowed: i64,
 }
 
-/// What came of it.
+/// The result of a preemption attempt.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// In words, as the end of the pod's message.
+    /// The end of the Pod's `FailedScheduling` message.
     pub message: String,
-    /// Who has to go, if that helps.
+    /// The Pods to evict, if that helps.
     pub victims: Option<Victims>,
 }
 
-/// Pods that have to go.
+/// The Pods to evict from one node.
 #[derive(Debug, Clone)]
 pub struct Victims {
     /// The node that they are on.
     pub node: String,
-    /// The pods, the most important first; at least one.
+    /// The Pods, highest priority first; never empty.
     pub pods: Vec<Arc<PodInfo>>,
-    /// How many of them a budget protects.
+    /// How many of the evictions violate a disruption budget.
     violations: usize,
 }
 
-/// Looks for pods that could go.
+/// Selects the victims.
 pub fn find(profile: &Profile, ask: Ask<'_>, found: &Unschedulable, budgets: &[Budget]) -> Outcome {
     let told = |message: String| Outcome { message: format!("preemption: {message}"), victims: None };
     if !ask.pod.may_preempt() {
@@ -87,7 +87,7 @@ pub fn find(profile: &Profile, ask: Ask<'_>, found: &Unschedulable, budgets: &[B
     }
 }
 
-/// Whether pods are already going for this one.
+/// Whether the victims of an earlier attempt are still terminating.
 fn is_waiting_for_victims(ask: Ask<'_>, found: &Unschedulable) -> bool {
     let name = ask.pod.nominated_node();
     let given_up = found.rejections.get(name).is_some_and(|rejection| !rejection.preemptible);
@@ -136,12 +136,12 @@ fn victims_on(profile: &Profile, ask: Ask<'_>, node: &NodeInfo, budgets: &[Budge
     Ok(Victims { node: node.name().to_owned(), pods: victims, violations })
 }
 
-/// The more important come first: by priority, then by age.
+/// Sorts by descending priority, then oldest first.
 fn importance(pod: &PodInfo) -> (Reverse<i32>, Option<Timestamp>) {
     (Reverse(pod.priority()), pod.start_time())
 }
 
-/// Splits pods into those whose going a budget forbids and the others.
+/// Splits Pods into those whose eviction would violate a disruption budget, and the others.
 fn by_budget(pods: Vec<Arc<PodInfo>>, budgets: &[Budget]) -> (Vec<Arc<PodInfo>>, Vec<Arc<PodInfo>>) {
     let mut left: Vec<i64> = budgets.iter().map(|budget| budget.allowed).collect();
     pods.into_iter().partition(|pod| {
@@ -159,7 +159,7 @@ fn by_budget(pods: Vec<Arc<PodInfo>>, budgets: &[Budget]) -> (Vec<Arc<PodInfo>>,
     })
 }
 
-/// Whether the pod could run on the node as it would be.
+/// Whether the Pod passes the filters on this hypothetical node.
 fn fits(profile: &Profile, ask: Ask<'_>, node: &NodeInfo) -> Result<(), Rejection> {
     let snapshot = ask.snapshot.with_node(node.clone());
     let ask = Ask { snapshot: &snapshot, ..ask };
@@ -176,8 +176,8 @@ fn fits(profile: &Profile, ask: Ask<'_>, node: &NodeInfo) -> Result<(), Rejectio
 // === impl Victims ===
 
 impl Victims {
-    /// How much it hurts when they go: broken budgets, then the most important victim, then all together, then their
-    /// number, then how long they ran.
+    /// The cost of these evictions, compared in order: violated budgets, the highest priority, the sum of priorities, the
+    /// number of victims, and how long they have run.
     fn harm(&self) -> (usize, i32, i64, usize, Reverse<Option<Timestamp>>) {
         let highest = self.pods.first().map_or(i32::MIN, |pod| pod.priority());
         let sum = self.pods.iter().map(|pod| i64::from(pod.priority()) - i64::from(i32::MIN)).sum();

@@ -1,11 +1,11 @@
-//! The cluster at one moment, as one pod is scheduled.
+//! An immutable view of the cluster for one scheduling attempt.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::model::{LabelMap, NodeInfo, Storage, no_labels};
 
-/// The cluster at one moment. Cheap to clone; nothing in it changes.
+/// An immutable view of the cluster. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     nodes: Vec<Arc<NodeInfo>>,
@@ -42,12 +42,12 @@ impl Snapshot {
         self.nodes.iter().find(|node| node.name() == name)
     }
 
-    /// The labels of a namespace; none where it is not known.
+    /// The labels of a namespace; empty if it is unknown.
     pub fn namespace_labels(&self, name: &str) -> &LabelMap {
         self.namespaces.get(name).unwrap_or(no_labels())
     }
 
-    /// The same cluster with one node as it might be.
+    /// A copy with one node replaced, for simulating preemption.
     #[must_use]
     pub fn with_node(&self, node: NodeInfo) -> Self {
         let mut snapshot = self.clone();

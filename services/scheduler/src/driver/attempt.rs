@@ -1,4 +1,4 @@
-//! One attempt to find a node for a pod: filter, score, reserve; then the binding goes its way, or it is told why not.
+//! One scheduling attempt: filter, score and reserve, then start the binding cycle or report the failure.
 
 use std::sync::Arc;
 
@@ -42,13 +42,13 @@ impl Scheduler {
                     self.cache.nominate(pod.clone(), &victims.node);
                 }
                 let _entered = span.entered();
-                self.tell_failure(&pod, report::Reason::Unschedulable, message, victims);
+                self.report_failure(&pod, report::Reason::Unschedulable, message, victims);
                 self.queue.failed(waiting, why.plugins, Instant::now());
             }
         }
     }
 
-    /// `schedule <pod>`, a child of what the pod waits for.
+    /// The span `schedule <pod>`, a child of the write that queued the Pod.
     fn span(&self, waiting: &Waiting) -> tracing::Span {
         let now = i64::try_from(self.parts.clock.now().as_nanosecond()).unwrap_or(i64::MAX);
         let (parent, links) = wake::parent(&waiting.wakes, &waiting.reacted, now, self.parts.trace_window);
@@ -85,7 +85,7 @@ impl Scheduler {
         Ok((node.name().to_owned(), state.reservations(node)))
     }
 
-    /// The node that others make room on, if it fits by now, else the best.
+    /// The Pod's nominated node if it is feasible, and otherwise the one with the highest score.
     fn choose<'a>(&mut self, ask: Ask<'a>, feasible: &[&'a NodeInfo]) -> &'a NodeInfo {
         let nominated = feasible.iter().find(|node| node.name() == ask.pod.nominated_node());
         match nominated {

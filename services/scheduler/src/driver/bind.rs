@@ -1,4 +1,4 @@
-//! Binding: the one write that places a pod. It is repeated until its outcome is known.
+//! Writes the binding of a Pod, and retries until the outcome is known.
 
 use std::time::Duration;
 
@@ -12,23 +12,26 @@ use trireme_telemetry::attributes::NODE;
 
 use super::SharedPod;
 
+pub(super) const LEASE_LOST: &str = "the scheduler lost its lease";
+
 pub(super) struct Binder {
     pub(super) client: Client,
     pub(super) claim: ShardLease,
-    /// The claim under which the pod was given its room. It is never taken anew: once it is lost the room may be another's.
+    /// The lease under which the node was chosen. It is never refreshed: under a later lease, the node's resources may
+    /// belong to another Pod.
     pub(super) fence: Fence,
     pub(super) recorder: SeriesRecorder,
 }
 
 /// Why a pod was not bound.
 pub(super) struct Failure {
-    /// The pod is no longer there.
+    /// The Pod has been deleted.
     pub(super) gone: bool,
     pub(super) why: String,
 }
 
 impl Binder {
-    /// Binds the pod and tells so.
+    /// Binds the Pod and records an Event.
     pub(super) async fn bind(&self, pod: &SharedPod, node: &str) -> Result<(), Failure> {
         let span = trireme_telemetry::span("bind").attribute(NODE, node.to_owned()).start();
         let bound = self.write(pod, node).instrument(span.clone()).await;
@@ -36,7 +39,7 @@ impl Binder {
             Ok(()) => {
                 let text = format!("Successfully assigned {}/{} to {node}", pod.namespace(), pod.name());
                 self.recorder.event(pod.pod.as_ref(), None, EventType::Normal, ("Scheduled", "Binding"), text);
-                tracing::info!(pod = %pod.key(), node, "bound");
+                tracing::info!(pod = %pod.key(), node, "bound pod to node");
             }
             Err(failure) => span.fail(failure.why.clone()),
         }
@@ -59,26 +62,26 @@ impl Binder {
         };
         match until_known(self.fence.epoch, held, write).await {
             Ok(()) => Ok(()),
-            Err(Stopped::ClaimLost) => Err(failed("the claim is lost")),
+            Err(Stopped::ClaimLost) => Err(failed(LEASE_LOST)),
             Err(Stopped::Refused { error, repeated }) => {
                 if error.is_claim_lost() {
                     self.claim.doubt();
                 }
-                // The first of several tries may be the one that counted.
+                // An earlier attempt without a response may have succeeded.
                 if repeated && error.is_conflict() {
-                    return self.look(pod, node, error).await;
+                    return self.confirm(pod, node, error).await;
                 }
                 Err(Failure { gone: error.is_not_found(), why: error.to_string() })
             }
         }
     }
 
-    /// Whether the pod is where it was to go.
-    async fn look(&self, pod: &SharedPod, node: &str, conflict: Error) -> Result<(), Failure> {
+    /// Reads the Pod to find out whether it is bound to the chosen node.
+    async fn confirm(&self, pod: &SharedPod, node: &str, conflict: Error) -> Result<(), Failure> {
         let found = self.client.namespaced::<Pod>(pod.namespace()).get(pod.name()).await;
         match found {
             Ok(found) if found.metadata.uid.as_deref() != Some(pod.uid()) => {
-                Err(Failure { gone: true, why: "the pod was made anew".to_owned() })
+                Err(Failure { gone: true, why: "the pod was deleted and recreated".to_owned() })
             }
             Ok(found) if found.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(node) => Ok(()),
             Ok(_) => Err(failed(conflict.to_string())),
@@ -87,16 +90,16 @@ impl Binder {
     }
 }
 
-/// Why a write was given up.
+/// Why a write was abandoned.
 #[derive(Debug)]
 enum Stopped {
-    /// The claim is not held any more, or anew.
+    /// The lease was lost, or has a new epoch.
     ClaimLost,
-    /// The server refused it; before that it was tried without an answer, if `repeated`.
+    /// The server rejected it; `repeated` if an earlier attempt got no response.
     Refused { error: Error, repeated: bool },
 }
 
-/// Repeats a write until its outcome is known, for as long as the claim is held in the epoch that the write is of.
+/// Retries a write until its outcome is known, as long as the lease has the given epoch.
 async fn until_known<F: Future<Output = Result<(), Error>>>(
     epoch: i64,
     held: impl Fn() -> Option<i64>,
@@ -128,13 +131,13 @@ mod tests {
     use super::*;
 
     fn unknown() -> Error {
-        let error = Error::disconnected("the answer got lost");
+        let error = Error::disconnected("the response was lost");
         assert!(error.is_outcome_unknown());
         error
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_answer_is_asked_for_again() {
+    async fn a_write_without_a_response_is_retried() {
         let tries = Cell::new(0);
         let write = || {
             tries.set(tries.get() + 1);
@@ -145,8 +148,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_binding_ends_with_the_claim_that_gave_the_room() {
-        // Lost, and held again before the next try: the room may be another pod's by now.
+    async fn a_binding_is_not_retried_under_a_later_lease() {
+        // Lost and acquired again before the retry: the node's resources may belong to another Pod by now.
         let (tries, epoch) = (Cell::new(0), Cell::new(5));
         let write = || {
             tries.set(tries.get() + 1);

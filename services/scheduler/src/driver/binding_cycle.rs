@@ -11,7 +11,7 @@ use trireme_client::{Wakes, context};
 use trireme_telemetry::SpanExt as _;
 
 use super::attempt::attempted;
-use super::bind::{Binder, Failure, failed};
+use super::bind::{Binder, Failure, LEASE_LOST, failed};
 use super::{Report, Scheduler, report};
 use crate::framework::{Permit, Reservation};
 use crate::hints::ClusterEvent;
@@ -19,7 +19,6 @@ use crate::queue::Waiting;
 
 /// Kubernetes' default `bindTimeoutSeconds`.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(600);
-const LEASE_LOST: &str = "the scheduler lost its lease";
 
 /// A Pod that is assumed on a node, with what plugins have reserved for it.
 pub(super) struct Placement {
@@ -154,7 +153,7 @@ impl Scheduler {
         let Some(pod) = self.queue.errored(waiting, Instant::now()) else { return };
         self.nominated(&pod);
         tracing::warn!(pod = %pod.key(), "failed to bind: {why}");
-        span.in_scope(|| self.tell_failure(&pod, report::Reason::SchedulerError, why, None));
+        span.in_scope(|| self.report_failure(&pod, report::Reason::SchedulerError, why, None));
     }
 }
 

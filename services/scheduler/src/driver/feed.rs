@@ -1,4 +1,4 @@
-//! What the actor hears of the cluster, and what it does about it.
+//! The informers, and the actor's handlers for their events.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ impl Informers {
         fn all<K: Known>(client: &Client, tasks: &Tasks) -> Informer<K> {
             Informer::builder(client).start(tasks)
         }
-        // Pods that came to their end take no room.
+        // Finished Pods use no resources.
         let pods = Informer::dynamic(client, &Pod::resource())
             .fields("status.phase!=Succeeded,status.phase!=Failed")
             .start(tasks);
@@ -49,7 +49,7 @@ impl Informers {
         }
     }
 
-    /// Waits until all have seen what the server knows now, which is no less than the claim that was just won.
+    /// Waits until all informers have reached the server's current revision, which includes the lease just acquired.
     pub(super) async fn refresh(&self) {
         tokio::join!(
             self.pods.refresh(),
@@ -135,7 +135,7 @@ impl Scheduler {
         match known {
             None => self.happened(&ClusterEvent::PodBound(pod), wakes),
             Some(old) if pod.is_terminating() && !old.is_terminating() => {
-                // A victim goes: whoever it makes room for has that said.
+                // A victim is terminating: retry the Pods nominated for its node, to update their messages.
                 let node = pod.node_name();
                 self.queue.look_again(Instant::now(), |waiting| waiting.nominated_node() == node);
             }
@@ -157,8 +157,7 @@ impl Scheduler {
             self.cache.forget(&uid);
             return self.check_permits();
         }
-        // Its binding is on the way. If that fails it is this version that waits; if it was done, and only not seen yet,
-        // nothing of it waits any more.
+        // Its binding is in flight or not yet observed. If it fails, this version is requeued.
         if self.cache.is_assumed(&uid) {
             self.queue.changed_in_flight(&pod);
             return;
@@ -171,7 +170,7 @@ impl Scheduler {
         });
     }
 
-    /// Room is kept where others make room for the pod.
+    /// Reserves resources on the Pod's nominated node, if it has one.
     pub(super) fn nominated(&mut self, pod: &Arc<PodInfo>) {
         match pod.nominated_node() {
             "" => self.cache.unnominate(pod.uid()),

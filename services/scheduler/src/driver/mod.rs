@@ -1,7 +1,6 @@
-//! The scheduling actor: it alone owns cache and queue, hears what happens, tries one pod after the other, and hands
-//! what takes time (binding, telling) to tasks that report back.
+//! The scheduling actor. It owns the cache and the queue, schedules one Pod at a time, and leaves all writes to tasks.
 //!
-//! Only the holder of the claim schedules; the others listen, so that they know the cluster when it is their turn.
+//! Only the leader schedules. The other replicas keep their caches current, so that they can take over at once.
 
 mod attempt;
 mod bind;
@@ -31,12 +30,12 @@ use binding_cycle::Placement;
 use feed::Informers;
 use storage::StorageEvents;
 
-/// So many bindings may be on the way at once; so many reports wait, and who has one more waits too.
+/// The maximum number of bindings in flight, and the capacity of the channel for their results.
 const BINDINGS: usize = 100;
-/// When nothing else happens, the actor looks up this often.
+/// The longest time that the actor sleeps without an event.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// What the actor needs of its service.
+/// The actor's dependencies and settings.
 pub(crate) struct Parts {
     pub(crate) client: Client,
     pub(crate) claim: ShardLease,
@@ -47,9 +46,9 @@ pub(crate) struct Parts {
     pub(crate) trace_window: Duration,
 }
 
-/// What tasks report.
+/// The results of tasks.
 enum Report {
-    /// All informers have seen the claim of this epoch.
+    /// All informers have caught up with the lease of this epoch.
     Fresh(i64),
     /// The PreBind writes have finished.
     PreBound(Box<Placement>, Result<(), Failure>),
@@ -67,7 +66,7 @@ pub(crate) struct Scheduler {
     queue: Queue,
     /// Where the next search through the nodes begins.
     start: usize,
-    /// The epoch that is scheduled under.
+    /// The epoch of the lease, while this replica leads.
     leading: Option<i64>,
     /// How many bind slots are taken.
     bindings: usize,
@@ -75,8 +74,8 @@ pub(crate) struct Scheduler {
     reports: mpsc::Sender<Report>,
 }
 
-/// What the actor hears.
-struct Ears {
+/// The actor's inputs.
+struct Inputs {
     pods: Subscription<SlimPod>,
     nodes: Subscription<Node>,
     namespaces: Subscription<Namespace>,
@@ -90,13 +89,13 @@ impl Scheduler {
     /// Starts the actor.
     pub(crate) fn start(parts: Parts) {
         let informers = Informers::start(&parts.client, &parts.tasks);
-        let (reports, hear) = mpsc::channel(BINDINGS);
-        let ears = Ears {
+        let (reports, results) = mpsc::channel(BINDINGS);
+        let inputs = Inputs {
             pods: informers.pods.subscribe(),
             nodes: informers.nodes.subscribe(),
             namespaces: informers.namespaces.subscribe(),
             storage: informers.storage.subscribe(),
-            reports: hear,
+            reports: results,
         };
         let instance = format!("{}-{}", parts.scheduler_name, parts.host_name);
         let recorder = SeriesRecorder::new(&parts.client, &parts.scheduler_name, &instance, &parts.clock, &parts.tasks);
@@ -115,10 +114,10 @@ impl Scheduler {
             awaiting_permit: VecDeque::new(),
             reports,
         };
-        tasks.spawn("scheduler", scheduler.run(ears));
+        tasks.spawn("scheduler", scheduler.run(inputs));
     }
 
-    async fn run(mut self, mut ears: Ears) {
+    async fn run(mut self, mut inputs: Inputs) {
         let mut claim = self.parts.claim.watch();
         self.claim_changed();
         loop {
@@ -130,15 +129,15 @@ impl Scheduler {
                     Ok(()) => self.claim_changed(),
                     Err(_) => return,
                 },
-                Some(event) = ears.nodes.recv() => self.node(event),
-                Some(event) = ears.namespaces.recv() => self.namespace(event),
-                Some((event, wakes)) = ears.storage.recv() => self.storage(&event, &wakes),
-                Some(event) = ears.pods.recv() => self.pod(event),
-                Some(report) = ears.reports.recv() => self.report(report),
+                Some(event) = inputs.nodes.recv() => self.node(event),
+                Some(event) = inputs.namespaces.recv() => self.namespace(event),
+                Some((event, wakes)) = inputs.storage.recv() => self.storage(&event, &wakes),
+                Some(event) = inputs.pods.recv() => self.pod(event),
+                Some(report) = inputs.reports.recv() => self.report(report),
                 () = std::future::ready(()), if ready => self.next(),
                 () = tokio::time::sleep_until(wait) => self.check_permits(),
             }
-            self.tell_counts();
+            self.record_queue_sizes();
         }
     }
 
@@ -157,27 +156,27 @@ impl Scheduler {
         }
     }
 
-    /// A claim that is lost pauses; one that is won counts once the informers have seen it.
+    /// Pauses when the lease is lost. After acquiring it, scheduling starts once the informers have caught up.
     fn claim_changed(&mut self) {
         let held = self.parts.claim.holdings().epoch(0);
         if self.leading.is_some() && self.leading != held {
-            tracing::info!("the claim is lost, scheduling pauses");
+            tracing::info!("lost the leader lease; pausing scheduling");
             self.leading = None;
             self.cache.forget_all();
             self.check_permits();
         }
         if let Some(epoch) = held {
-            tracing::info!(epoch, "the claim is held");
+            tracing::info!(epoch, "acquired the leader lease; waiting for informers to sync");
             let (informers, reports) = (self.informers.clone(), self.reports.clone());
-            self.parts.tasks.spawn("fresh eyes", async move {
+            self.parts.tasks.spawn("informer-sync", async move {
                 informers.refresh().await;
                 let _ = reports.send(Report::Fresh(epoch)).await;
             });
         }
     }
 
-    /// The fence of writes about a pod; `None` where the claim that is scheduled under is lost, though it may be held
-    /// anew: what was decided under the one must not be written under the other.
+    /// The fence for writes about a Pod. `None` if the lease was lost, even if it has been acquired again: a decision of one
+    /// epoch must not be written in another.
     fn fence(&self, pod: &SharedPod) -> Option<Fence> {
         let hold = self.parts.claim.enter("")?;
         (Some(hold.epoch()) == self.leading).then(|| hold.fence("scheduler", &pod.key().to_string()))
@@ -187,7 +186,7 @@ impl Scheduler {
         match report {
             Report::Fresh(epoch) => {
                 if self.parts.claim.holdings().epoch(0) == Some(epoch) {
-                    tracing::info!(epoch, "scheduling");
+                    tracing::info!(epoch, "started scheduling");
                     self.leading = Some(epoch);
                 }
             }
@@ -196,7 +195,7 @@ impl Scheduler {
         }
     }
 
-    /// Tries the next pod.
+    /// Schedules the next Pod.
     fn next(&mut self) {
         let Some(waiting) = self.queue.pop(Instant::now()) else { return };
         if waiting.pod.is_terminating() {
@@ -206,7 +205,7 @@ impl Scheduler {
         self.attempt(waiting);
     }
 
-    fn tell_counts(&self) {
+    fn record_queue_sizes(&self) {
         let names = ["active", "backoff", "unschedulable", "gated"];
         for (name, count) in names.into_iter().zip(self.queue.counts()) {
             metrics::gauge!("scheduler_pending_pods", "queue" => name).set(count as f64);
@@ -214,5 +213,5 @@ impl Scheduler {
     }
 }
 
-/// A pod as tasks hold it.
+/// A Pod that the actor shares with its tasks.
 type SharedPod = Arc<crate::model::PodInfo>;

@@ -1,4 +1,4 @@
-//! Which pods a pod is a replica of: those that its Services select and those of its controller.
+//! A Pod's sibling replicas: the Pods that its Services and its controller select.
 
 use std::collections::BTreeMap;
 

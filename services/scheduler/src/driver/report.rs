@@ -1,4 +1,4 @@
-//! Telling that a pod found no node: its `PodScheduled` condition, an event; and making the pods go that have to.
+//! Reports an unschedulable Pod in its `PodScheduled` condition and an Event, and evicts the victims of preemption.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
@@ -11,15 +11,15 @@ use trireme_machinery::time;
 use super::{Scheduler, SharedPod};
 use crate::preemption::Victims;
 
-/// An event says no more.
+/// The maximum length of an Event's note.
 const LONGEST_EVENT: usize = 1024;
 
 /// Why a pod has no node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// No node would do.
+    /// No node is feasible.
     Unschedulable,
-    /// Something went wrong.
+    /// The attempt ended in an error.
     SchedulerError,
 }
 
@@ -33,8 +33,8 @@ impl Reason {
 }
 
 impl Scheduler {
-    /// Tells about a failed attempt, and makes victims go. Does not wait for the writes.
-    pub(super) fn tell_failure(&self, pod: &SharedPod, reason: Reason, message: String, victims: Option<Victims>) {
+    /// Reports a failed attempt and evicts its victims, without waiting for the writes.
+    pub(super) fn report_failure(&self, pod: &SharedPod, reason: Reason, message: String, victims: Option<Victims>) {
         let what = ("FailedScheduling", "Scheduling");
         self.recorder.event(pod.pod.as_ref(), None, EventType::Warning, what, shortened(&message));
         let nominated = victims.as_ref().map(|victims| victims.node.clone());
@@ -49,8 +49,8 @@ impl Scheduler {
         let writes = async move {
             if let Some(patch) = patch {
                 let pods = client.namespaced::<Pod>(pod.namespace());
-                let told = pods.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(patch)).await;
-                complain(&pod, "its condition was not written", told.map(|_| ()));
+                let patched = pods.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(patch)).await;
+                warn_on_error(&pod, "failed to update the PodScheduled condition", patched.map(|_| ()));
             }
             for victim in victims.into_iter().flat_map(|victims| victims.pods) {
                 if victim.is_terminating() {
@@ -58,9 +58,9 @@ impl Scheduler {
                 }
                 let pods = client.namespaced::<Pod>(victim.namespace());
                 let disruption = disruption_patch(&victim, &name, now);
-                let told =
+                let patched =
                     pods.patch_status(victim.name(), &PatchParams::default(), &Patch::Strategic(disruption)).await;
-                complain(&victim, "its disruption was not written", told.map(|_| ()));
+                warn_on_error(&victim, "failed to set the DisruptionTarget condition", patched.map(|_| ()));
                 let deleted = pods.delete(victim.name(), &DeleteParams::uid(victim.uid())).await;
                 if deleted.is_ok() {
                     metrics::counter!("scheduler_preemption_victims_total").increment(1);
@@ -69,22 +69,22 @@ impl Scheduler {
                     let preemptor = Some(reference(pod.pod.as_ref()));
                     recorder.event(victim.pod.as_ref(), preemptor, EventType::Normal, what, text);
                 }
-                complain(&victim, "it was not made to go", deleted.map(|_| ()));
+                warn_on_error(&victim, "failed to delete preemption victim", deleted.map(|_| ()));
             }
         };
         let span = tracing::Span::current();
-        self.parts.tasks.spawn("tell", context::fenced(fence, writes).instrument(span));
+        self.parts.tasks.spawn("report-failure", context::fenced(fence, writes).instrument(span));
     }
 }
 
-fn complain(pod: &SharedPod, what: &str, result: Result<(), Error>) {
+fn warn_on_error(pod: &SharedPod, what: &str, result: Result<(), Error>) {
     match result {
         Err(error) if !error.is_not_found() => tracing::warn!(pod = %pod.key(), "{what}: {error}"),
         _ => {}
     }
 }
 
-/// The change of the pod's status; `None` where it says all this already.
+/// The patch for the Pod's status; `None` if it is up to date.
 fn status_patch(
     pod: &SharedPod,
     reason: Reason,
@@ -94,14 +94,14 @@ fn status_patch(
 ) -> Option<Value> {
     let known = condition(pod, "PodScheduled");
     let generation = pod.pod.metadata.generation;
-    let said = known.is_some_and(|known| {
+    let is_current = known.is_some_and(|known| {
         known.status == "False"
             && known.reason.as_deref() == Some(reason.as_str())
             && known.message.as_deref() == Some(message)
             && known.observed_generation == generation
     });
     let nominated = nominated.filter(|node| *node != pod.nominated_node());
-    if said && nominated.is_none() {
+    if is_current && nominated.is_none() {
         return None;
     }
     let since = known.filter(|known| known.status == "False").and_then(|known| known.last_transition_time.as_ref());
@@ -123,7 +123,7 @@ fn status_patch(
     Some(json!({"metadata": {"uid": pod.uid()}, "status": status}))
 }
 
-/// What the status of a pod that has to go says.
+/// The patch for a victim's status.
 fn disruption_patch(victim: &SharedPod, scheduler: &str, now: Timestamp) -> Value {
     let condition = json!({
         "type": "DisruptionTarget",

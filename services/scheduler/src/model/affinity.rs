@@ -1,4 +1,4 @@
-//! Affinity of a pod, parsed once: to nodes by their labels, to other pods by where they run.
+//! A Pod's node affinity and inter-Pod affinity, parsed once.
 
 use k8s_openapi::api::core::v1::{Affinity, PodAffinityTerm, WeightedPodAffinityTerm};
 use std::collections::BTreeSet;
@@ -10,34 +10,34 @@ use trireme_machinery::placement::NodeTerm;
 use super::{LabelMap, NodeInfo, PodInfo};
 use crate::snapshot::Snapshot;
 
-/// Which nodes a pod may or would rather run on.
+/// The nodes that a Pod requires or prefers.
 #[derive(Debug, Clone, Default)]
 pub struct NodeAffinity {
     /// `nodeSelector`: labels that the node must have.
     pub labels: LabelMap,
     /// One of these terms must match; `None` where nothing is required.
     pub required: Option<Vec<NodeTerm>>,
-    /// Terms that count for a node, each with its weight.
+    /// The preferred terms, with their weights.
     pub preferred: Vec<(i64, NodeTerm)>,
 }
 
-/// Which pods a pod wants near itself or far away.
+/// The Pods that a Pod must or should share a topology domain with, or avoid.
 #[derive(Debug, Clone, Default)]
 pub struct PodAffinity {
-    /// All of these must hold.
+    /// All of these must match.
     pub required: Vec<PodTerm>,
-    /// None of these may hold.
+    /// None of these may match.
     pub required_anti: Vec<PodTerm>,
-    /// Each counts for a node with its weight.
+    /// Each adds its weight to a matching node's score.
     pub preferred: Vec<(i64, PodTerm)>,
-    /// Each counts against a node with its weight.
+    /// Each subtracts its weight from a matching node's score.
     pub preferred_anti: Vec<(i64, PodTerm)>,
 }
 
-/// Some pods, and what being near them means.
+/// A Pod affinity term: a set of Pods and a topology key.
 #[derive(Debug, Clone)]
 pub struct PodTerm {
-    /// Nodes with the same value of this label are near each other.
+    /// Nodes with the same value of this label form a topology domain.
     pub topology_key: String,
     selector: Selector,
     namespaces: BTreeSet<String>,
@@ -63,12 +63,12 @@ impl NodeAffinity {
         Self { labels: labels.cloned().unwrap_or_default(), required, preferred }
     }
 
-    /// Whether it asks for nothing.
+    /// Whether it has no constraints.
     pub fn is_empty(&self) -> bool {
         self.labels.is_empty() && self.required.is_none()
     }
 
-    /// Whether the node has what is required.
+    /// Whether the node meets the requirements.
     pub fn allows(&self, node: &NodeInfo) -> bool {
         self.labels.iter().all(|(key, value)| node.label(key) == Some(value))
             && self
@@ -77,7 +77,7 @@ impl NodeAffinity {
                 .is_none_or(|terms| terms.iter().any(|term| term.matches(node.name(), node.labels())))
     }
 
-    /// The only nodes that can match, where every term names some.
+    /// The only nodes that can match, if every term selects by name.
     pub fn named_nodes(&self) -> Option<BTreeSet<String>> {
         let terms = self.required.as_ref().filter(|terms| !terms.is_empty())?;
         let mut all = BTreeSet::new();
@@ -115,12 +115,12 @@ impl PodAffinity {
         }
     }
 
-    /// Whether other pods matter at all.
+    /// Whether it has no terms.
     pub fn is_empty(&self) -> bool {
         self.required.is_empty() && self.required_anti.is_empty() && !self.has_preferences()
     }
 
-    /// Whether there are terms that only count.
+    /// Whether it has preferred terms.
     pub fn has_preferences(&self) -> bool {
         !self.preferred.is_empty() || !self.preferred_anti.is_empty()
     }
@@ -142,14 +142,14 @@ impl PodTerm {
         }
     }
 
-    /// Whether the pod is one that the term means.
+    /// Whether the term selects the Pod.
     pub fn matches(&self, pod: &PodInfo, snapshot: &Snapshot) -> bool {
         let namespace = pod.namespace();
         (self.namespaces.contains(namespace) || self.namespace_selector.matches(snapshot.namespace_labels(namespace)))
             && self.selector.matches(pod.labels())
     }
 
-    /// Where a node is, as the term sees it.
+    /// The node's topology domain for this term.
     pub fn domain<'n>(&self, node: &'n NodeInfo) -> Option<&'n str> {
         node.label(&self.topology_key).map(String::as_str)
     }

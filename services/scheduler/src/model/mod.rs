@@ -1,4 +1,4 @@
-//! Pods and nodes as the scheduler looks at them: what it needs of them, computed once.
+//! The scheduler's model of Pods and nodes, with derived values computed once.
 
 pub mod affinity;
 pub mod node;
@@ -30,7 +30,7 @@ pub(crate) fn no_labels() -> &'static LabelMap {
     &NONE
 }
 
-/// The selector of a `LabelSelector`; none matches nothing, and so does one that is malformed.
+/// Parses a `LabelSelector`. A missing or malformed one matches nothing.
 pub(crate) fn selector(selector: Option<&LabelSelector>) -> Selector {
     selector
         .and_then(|selector| serde_json::to_value(selector).ok())

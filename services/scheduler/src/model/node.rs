@@ -13,9 +13,9 @@ use super::{HostPort, LabelMap, PodInfo, Resources, no_labels};
 pub struct NodeInfo {
     /// The node.
     pub node: Arc<Node>,
-    /// What it has for pods.
+    /// Its allocatable resources.
     pub allocatable: Resources,
-    /// How many pods it takes.
+    /// Its allocatable number of Pods.
     pub allowed_pods: i64,
     /// Sizes of the images it has, by name.
     pub images: Arc<BTreeMap<String, i64>>,
@@ -84,30 +84,30 @@ impl NodeInfo {
         &self.pods
     }
 
-    /// What they ask for together.
+    /// The sum of their requests.
     pub fn requested(&self) -> &Resources {
         &self.requested
     }
 
-    /// What they count for together when nodes are compared.
+    /// The same for scoring, with defaults for missing requests.
     pub fn scoring_requested(&self) -> &Resources {
         &self.scoring_requested
     }
 
-    /// Whether one of the ports is taken.
+    /// Whether one of the host ports is in use.
     pub fn takes_port(&self, wanted: &[HostPort]) -> bool {
         !wanted.is_empty()
             && self.pods.iter().flat_map(|pod| &pod.ports).any(|taken| wanted.iter().any(|port| port.conflicts(taken)))
     }
 
-    /// Puts a pod on it.
+    /// Adds a Pod.
     pub fn add_pod(&mut self, pod: Arc<PodInfo>) {
         self.requested.add(&pod.requests);
         self.scoring_requested.add(&pod.scoring_requests);
         self.pods.push(pod);
     }
 
-    /// Takes a pod off it.
+    /// Removes a Pod.
     pub fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
         let at = self.pods.iter().position(|pod| pod.uid() == uid)?;
         let pod = self.pods.remove(at);

@@ -13,17 +13,17 @@ use super::{LabelMap, no_labels};
 /// A pod, and what scheduling needs of it.
 #[derive(Debug, Clone)]
 pub struct PodInfo {
-    /// The Pod. That of the informer lacks what the other fields are computed from.
+    /// The Pod. The informer's copy lacks the fields from which the others here are computed.
     pub pod: Arc<Pod>,
-    /// What it asks for.
+    /// Its resource requests.
     pub requests: Resources,
-    /// What it counts for when nodes are compared.
+    /// The same for scoring, with defaults for missing requests.
     pub scoring_requests: Resources,
-    /// Ports of the node that it wants.
+    /// Its host ports.
     pub ports: Vec<HostPort>,
-    /// Which nodes it may run on.
+    /// Its node selector and node affinity.
     pub node_affinity: NodeAffinity,
-    /// Which pods it wants near or far.
+    /// Its inter-Pod affinity and anti-affinity.
     pub pod_affinity: PodAffinity,
     /// The image of each container.
     pub images: Vec<String>,
@@ -40,7 +40,7 @@ pub struct PodClaim {
     pub ephemeral: bool,
 }
 
-/// A port of a node.
+/// A host port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     /// The address; `0.0.0.0` for all.
@@ -54,7 +54,7 @@ pub struct HostPort {
 // === impl PodInfo ===
 
 impl PodInfo {
-    /// Looks at a pod.
+    /// Computes the derived values.
     pub fn new(pod: Arc<Pod>) -> Self {
         static NOTHING: std::sync::LazyLock<PodSpec> = std::sync::LazyLock::new(PodSpec::default);
         let spec = pod.spec.as_ref().unwrap_or(&NOTHING);
@@ -106,43 +106,43 @@ impl PodInfo {
         self.pod.spec.as_ref()
     }
 
-    /// How important it is.
+    /// Its priority.
     pub fn priority(&self) -> i32 {
         self.spec().and_then(|spec| spec.priority).unwrap_or_default()
     }
 
-    /// The node that it is bound to; empty where none.
+    /// The node that it is bound to; empty if none.
     pub fn node_name(&self) -> &str {
         self.spec().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
     }
 
-    /// The node that pods are making room on for it; empty where none.
+    /// The node on which it is preempting other Pods; empty if none.
     pub fn nominated_node(&self) -> &str {
         self.pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref()).unwrap_or_default()
     }
 
-    /// What it tolerates.
+    /// Its tolerations.
     pub fn tolerations(&self) -> &[Toleration] {
         self.spec().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default()
     }
 
-    /// Whether its deletion is asked for.
+    /// Whether it has a deletion timestamp.
     pub fn is_terminating(&self) -> bool {
         self.pod.metadata.deletion_timestamp.is_some()
     }
 
-    /// Whether something outside holds it back from being scheduled.
+    /// Whether it has scheduling gates.
     pub fn is_gated(&self) -> bool {
         self.spec().and_then(|spec| spec.scheduling_gates.as_ref()).is_some_and(|gates| !gates.is_empty())
     }
 
-    /// When its containers started, or else it was made.
+    /// When it started or, failing that, was created.
     pub fn start_time(&self) -> Option<Timestamp> {
         let started = self.pod.status.as_ref().and_then(|status| status.start_time.as_ref());
         started.or(self.pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
     }
 
-    /// Whether it may make others go.
+    /// Whether its preemption policy lets it evict other Pods.
     pub fn may_preempt(&self) -> bool {
         self.spec().and_then(|spec| spec.preemption_policy.as_deref()) != Some("Never")
     }
@@ -186,7 +186,7 @@ fn images(spec: &PodSpec) -> Vec<String> {
 // === impl HostPort ===
 
 impl HostPort {
-    /// Whether both cannot be had on one node.
+    /// Whether the two cannot be used on the same node.
     pub fn conflicts(&self, other: &Self) -> bool {
         const ALL: &str = "0.0.0.0";
         self.port == other.port

@@ -1,4 +1,4 @@
-//! Amounts of resources: what a pod asks for and what a node has.
+//! Resource amounts: a Pod's requests and a node's allocatable.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use k8s_openapi::api::core::v1::{Container, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use trireme_machinery::quantity;
 
-/// What a container that names no CPU counts for when nodes are compared.
+/// The CPU request that scoring assumes for a container without one.
 const UNNAMED_MILLI_CPU: i64 = 100;
-/// What a container that names no memory counts for when nodes are compared.
+/// The memory request that scoring assumes for a container without one.
 const UNNAMED_MEMORY: i64 = 200 << 20;
 
 type List = BTreeMap<String, Quantity>;
@@ -22,14 +22,14 @@ pub struct Resources {
     pub memory: i64,
     /// Bytes of local storage.
     pub ephemeral_storage: i64,
-    /// Everything else that is counted: extended resources, huge pages.
+    /// Scalar resources: extended resources and huge pages.
     pub scalars: BTreeMap<String, i64>,
 }
 
 // === impl Resources ===
 
 impl Resources {
-    /// Reads a list of quantities; what no node can be full of (`pods`) is left out.
+    /// Parses a resource list. `pods` is left out, since it is counted separately.
     pub fn of(list: Option<&List>) -> Self {
         let mut resources = Self::default();
         for (name, text) in list.into_iter().flatten() {
@@ -47,7 +47,7 @@ impl Resources {
         resources
     }
 
-    /// Whether nothing is asked for.
+    /// Whether all amounts are zero.
     pub fn is_zero(&self) -> bool {
         self.milli_cpu == 0 && self.memory == 0 && self.ephemeral_storage == 0 && self.scalars.values().all(|n| *n == 0)
     }
@@ -62,12 +62,12 @@ impl Resources {
         self.combine(other, i64::saturating_add);
     }
 
-    /// Takes other amounts away.
+    /// Subtracts other amounts.
     pub fn sub(&mut self, other: &Self) {
         self.combine(other, i64::saturating_sub);
     }
 
-    /// Raises each amount to the other one.
+    /// Takes the maximum of each amount.
     pub fn raise_to(&mut self, other: &Self) {
         self.combine(other, i64::max);
     }
@@ -83,12 +83,12 @@ impl Resources {
     }
 }
 
-/// What a pod asks for.
+/// A Pod's effective requests.
 pub fn requests(spec: &PodSpec) -> Resources {
     effective(spec, |container| Resources::of(listed(container)))
 }
 
-/// What a pod counts for when nodes are compared: containers that name no CPU or memory are given some.
+/// A Pod's requests for scoring, with defaults for containers without CPU or memory requests.
 pub fn requests_for_scoring(spec: &PodSpec) -> Resources {
     effective(spec, |container| {
         let list = listed(container);
@@ -104,7 +104,7 @@ pub fn requests_for_scoring(spec: &PodSpec) -> Resources {
     })
 }
 
-/// The sum of the containers, or the most that the containers before them need at once; then what the pod itself says.
+/// The larger of the containers' sum and the init containers' peak, adjusted by the Pod's own fields.
 fn effective(spec: &PodSpec, of: impl Fn(&Container) -> Resources) -> Resources {
     let mut total = Resources::default();
     for container in &spec.containers {

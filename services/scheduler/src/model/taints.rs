@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use trireme_client::placement::{taint as fact, tolerates};
 
-/// The effect that only counts against a node.
+/// The effect that only lowers a node's score.
 pub use trireme_machinery::placement::PREFER_NO_SCHEDULE as SOFT;
 
 /// Whether one of the tolerations tolerates the taint.
@@ -11,7 +11,7 @@ pub fn tolerated<'t>(taint: &Taint, tolerations: impl IntoIterator<Item = &'t To
     tolerations.into_iter().any(|toleration| tolerates(toleration, taint))
 }
 
-/// The first taint that keeps a pod off and is not tolerated.
+/// The first taint that blocks scheduling and is not tolerated.
 pub fn first_untolerated<'a>(taints: &'a [Taint], tolerations: &[Toleration]) -> Option<&'a Taint> {
     taints.iter().filter(|taint| fact(taint).is_hard()).find(|taint| !tolerated(taint, tolerations))
 }

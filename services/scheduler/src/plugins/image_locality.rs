@@ -1,4 +1,4 @@
-//! ImageLocality: a pod runs rather where its images are already.
+//! ImageLocality: prefers nodes that already have the Pod's images.
 
 use std::collections::HashMap;
 
@@ -6,15 +6,15 @@ use crate::framework::{Ask, MAX_SCORE, Rate, Score};
 use crate::model::NodeInfo;
 
 const MIB: i64 = 1 << 20;
-/// Images of less altogether count for nothing.
+/// A smaller total size scores zero.
 const LEAST: i64 = 23 * MIB;
-/// A container's image counts for no more.
+/// The size per container at which the score is highest.
 const MOST: i64 = 1000 * MIB;
 
-/// A pod runs rather where its images are already.
+/// Prefers nodes that already have the Pod's images.
 pub(crate) struct ImageLocality;
 
-/// The pod's images, each with the part of the nodes that has it.
+/// The Pod's images, each with the fraction of nodes that have it.
 struct Images {
     spread: Vec<(String, f64)>,
 }

@@ -22,11 +22,11 @@ use crate::framework::{Filter, Score};
 use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::PodInfo;
 
-/// Which plugins decide.
+/// The enabled plugins.
 pub struct Profile {
-    /// A pod runs only where all of these let it.
+    /// A node must pass all of these.
     pub filters: Vec<Box<dyn Filter>>,
-    /// The node with the highest weighted sum of these is taken.
+    /// The node with the highest weighted sum of these is chosen.
     pub scores: Vec<(i64, Box<dyn Score>)>,
 }
 
@@ -38,8 +38,8 @@ impl std::fmt::Debug for Profile {
 }
 
 impl Profile {
-    /// Whether a pod that these plugins kept off every node may find one after the event. Where no plugin stood in the
-    /// way, there was no node at all.
+    /// Whether the event may make a Pod schedulable that these plugins rejected. If no plugin rejected it, the cluster had
+    /// no nodes.
     pub fn helps(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &ClusterEvent) -> bool {
         if plugins.is_empty() {
             return event.is_new_node();
@@ -103,7 +103,7 @@ mod testing {
         cache.snapshot()
     }
 
-    /// What a filter says of each node.
+    /// A filter's result for each node.
     pub(crate) fn judge(filter: &dyn Filter, pod: &PodInfo, snapshot: &Snapshot) -> Vec<Result<(), Rejection>> {
         let replicas = Selector::everything();
         let nodes = snapshot.nodes().iter();

@@ -1,10 +1,10 @@
-//! NodeAffinity: a pod runs on nodes with the labels that it asks for, and rather on those that it prefers.
+//! NodeAffinity: filters and scores nodes by the Pod's node selector and node affinity.
 
 use crate::framework::{Ask, Check, Filter, Prepared, Rate, Rejection, Score, normalize_to_max};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, affinity};
 
-/// A pod runs on nodes with the labels that it asks for, and rather on those that it prefers.
+/// Filters and scores nodes by their labels.
 pub(crate) struct NodeAffinity;
 
 struct Required<'a>(&'a affinity::NodeAffinity);

@@ -1,10 +1,10 @@
-//! NodeName: a pod that names a node runs there or nowhere.
+//! NodeName: a Pod with `spec.nodeName` can run only on that node.
 
 use crate::framework::{Ask, Check, Filter, Prepared, Rejection};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo};
 
-/// A pod that names a node runs there or nowhere.
+/// Rejects all nodes but the one that the Pod names.
 pub(crate) struct NodeName;
 
 struct Named<'a>(&'a str);

@@ -1,10 +1,10 @@
-//! NodePorts: a port of a node can be had once.
+//! NodePorts: only one Pod per node can use a host port.
 
 use crate::framework::{Ask, Check, Filter, Prepared, Rejection};
 use crate::hints::ClusterEvent;
 use crate::model::{HostPort, NodeInfo, PodInfo};
 
-/// A port of a node can be had once.
+/// Rejects nodes on which one of the Pod's host ports is in use.
 pub(crate) struct NodePorts;
 
 struct Wanted<'a>(&'a [HostPort]);

@@ -1,14 +1,14 @@
-//! Resources of a node: a pod needs room (NodeResourcesFit), rather where most is free (LeastAllocated), and rather
-//! where CPU and memory are used evenly (NodeResourcesBalancedAllocation).
+//! NodeResourcesFit rejects nodes without enough free resources and prefers the least allocated.
+//! NodeResourcesBalancedAllocation prefers nodes whose CPU and memory are used evenly.
 
 use crate::framework::{Ask, Check, Filter, MAX_SCORE, Prepared, Rate, Rejection, Score};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, Resources, taints};
 
-/// A pod needs room, and rather where most is free.
+/// Requires enough free resources, and prefers the least allocated node.
 pub(crate) struct Fit;
 
-/// A pod runs rather where CPU and memory are used evenly.
+/// Prefers nodes whose CPU and memory are used evenly.
 pub(crate) struct BalancedAllocation;
 
 struct Room<'a>(&'a Resources);
@@ -40,14 +40,14 @@ impl Filter for Fit {
     }
 }
 
-/// Whether a pod could run on the node if it were empty: else no pod that goes there helps.
+/// Whether the Pod would fit on the empty node. If not, preemption cannot help.
 fn could_ever_run(pod: &PodInfo, node: &NodeInfo) -> bool {
     pod.node_affinity.allows(node)
         && taints::first_untolerated(node.taints(), pod.tolerations()).is_none()
         && Room(&pod.requests).check(&NodeInfo::new(node.node.clone())).is_ok()
 }
 
-/// Whether a pod gave up some of what another one needs.
+/// Whether a Pod has lowered its request for a resource that another needs.
 fn asks_for_less(needed: &Resources, old: &Resources, new: &Resources) -> bool {
     (needed.milli_cpu > 0 && old.milli_cpu > new.milli_cpu)
         || (needed.memory > 0 && old.memory > new.memory)
@@ -55,7 +55,7 @@ fn asks_for_less(needed: &Resources, old: &Resources, new: &Resources) -> bool {
         || needed.scalars.iter().any(|(name, needed)| *needed > 0 && old.scalar(name) > new.scalar(name))
 }
 
-/// Whether a node has more of what a pod needs than before.
+/// Whether a node's allocatable has grown for a resource that a Pod needs.
 fn has_more(needed: &Resources, old: &NodeInfo, new: &NodeInfo) -> bool {
     new.allowed_pods > old.allowed_pods || asks_for_less(needed, &new.allocatable, &old.allocatable)
 }
@@ -129,7 +129,7 @@ impl Rate for Balanced<'_> {
     }
 }
 
-/// How evenly CPU and memory are used: the spread of the two shares, turned round.
+/// How evenly CPU and memory are used; the closer the two fractions, the higher.
 fn evenness(node: &NodeInfo, milli_cpu: i64, memory: i64) -> i64 {
     let share = |used: i64, has: i64| (has != 0).then(|| (used as f64 / has as f64).min(1.0));
     let spread = match (share(milli_cpu, node.allocatable.milli_cpu), share(memory, node.allocatable.memory)) {
@@ -179,7 +179,7 @@ mod tests {
         let everything = Selector::everything();
         let snapshot = cluster(vec![node("a"), node("b")], vec![pod("x").cpu("2").memory("4Gi").on("a")]);
         assert_eq!(rate(&Fit, &pod("p").cpu("1").memory("2Gi").info(), &snapshot, &everything), Some(vec![25, 75]));
-        // 200 MiB and 100 millis stand for a container that asks for nothing.
+        // A container without requests is scored as 200 MiB and 100 millicores.
         assert_eq!(rate(&Fit, &pod("p").info(), &snapshot, &everything), Some(vec![47, 97]));
         let snapshot =
             cluster(vec![node("a"), node("b")], vec![pod("x").cpu("3").on("a"), pod("y").memory("6Gi").on("b")]);

@@ -1,4 +1,4 @@
-//! TaintToleration: taints that a pod does not tolerate keep it off a node, or count against the node.
+//! TaintToleration: a taint that the Pod does not tolerate rejects the node or lowers its score.
 
 use k8s_openapi::api::core::v1::Toleration;
 
@@ -6,7 +6,7 @@ use crate::framework::{Ask, Check, Filter, Prepared, Rate, Rejection, Score, nor
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, taints};
 
-/// Taints that a pod does not tolerate keep it off a node, or count against the node.
+/// Filters and scores nodes by their taints.
 pub(crate) struct TaintToleration;
 
 struct Hard<'a>(&'a [Toleration]);

@@ -1,11 +1,11 @@
-//! Pods that wait for a node.
+//! The scheduling queue.
 //!
-//! A pod is *active* (next by priority, then by age), *backing off* after a failed attempt (1 s, doubled each time, at
-//! most 10 s), *parked* because no node would do and nothing changed since that could help it, or *gated*. What happens
-//! in the cluster wakes the parked pods that it may help; after five minutes one is tried anyway. A pod that was woken
-//! while it still backs off is tried early when there is nothing else to do; after an error it is not.
+//! A Pod is *active* (ordered by priority, then by age), *backing off* after a failed attempt (from 1 s, doubling to at most
+//! 10 s), *parked* (Kubernetes' unschedulable pool), or *gated*. A cluster event requeues the parked Pods that it may help,
+//! and after five minutes a parked Pod is retried anyway. A requeued Pod that is still backing off is tried early when no
+//! Pod is active, unless its last attempt ended in an error.
 //!
-//! Pure: the time is an argument, and nothing waits here.
+//! The queue is pure: the time is an argument, and nothing here blocks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -17,56 +17,56 @@ use trireme_client::{Wakes, wake::Reacted};
 
 use crate::model::PodInfo;
 
-/// Pods whose back-off ends within the same window come out by their priority.
+/// Pods whose backoff ends within the same window are ordered by priority.
 const WINDOW: Duration = Duration::from_secs(1);
-/// The first back-off.
+/// The initial backoff.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
-/// The longest back-off.
+/// The maximum backoff.
 const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
-/// A parked pod is tried again after this time, whatever happened.
+/// A parked Pod is retried after this time even without an event.
 const LONGEST_PARKED: Duration = Duration::from_secs(300);
 
-/// A pod that waits.
+/// A queued Pod.
 #[derive(Debug, Clone)]
 pub struct Waiting {
-    /// The pod, as it was last seen.
+    /// Its latest version.
     pub pod: Arc<PodInfo>,
-    /// How often a node was looked for.
+    /// The number of scheduling attempts.
     pub attempts: u32,
-    /// When it came.
+    /// When it was first queued.
     pub since: Instant,
-    /// Why it is up: the causes of what woke it.
+    /// The trace contexts of the events that queued it.
     pub wakes: Wakes,
-    /// The intents that it was tried for already.
+    /// The intents that earlier attempts have already been traced under.
     pub reacted: Reacted,
-    /// The plugins that kept it off every node at the last attempt.
+    /// The plugins that rejected it in the last attempt.
     plugins: BTreeSet<&'static str>,
-    /// Failed attempts in a row, which the back-off goes by.
+    /// Consecutive failed attempts, which determine the backoff.
     failures: u32,
     last_attempt: Option<Instant>,
     queued: Instant,
 }
 
 type ActiveKey = (Reverse<i32>, Instant, u64);
-/// A time, and what decides among those of one time.
+/// A time, with priority and sequence number as tie-breakers.
 type TimeKey = (Instant, Reverse<i32>, u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
     Active(ActiveKey),
     Backoff(TimeKey),
-    /// Backing off, and not tried earlier: after an error, or to look again.
+    /// Backing off and never tried early: after an error, or after [`Queue::look_again`].
     Errored(TimeKey),
     Parked(TimeKey),
     Gated,
 }
 
-/// What became of a pod since it was taken out.
+/// What has happened to a Pod since it was popped.
 #[derive(Debug)]
 enum Meanwhile {
     Nothing,
     Changed(Arc<PodInfo>),
-    /// It is gone, is about to be, or has a node: it does not come back.
+    /// It was deleted or bound, or is terminating, so it is not requeued.
     Gone,
 }
 
@@ -76,27 +76,27 @@ struct Entry {
     place: Place,
 }
 
-/// Pods that wait for a node.
+/// The Pods that wait for a node.
 #[derive(Debug, Default)]
 pub struct Queue {
     entries: HashMap<String, Entry>,
     active: BTreeMap<ActiveKey, String>,
-    /// By the time when they are due.
+    /// Ordered by the end of their backoff.
     backoff: BTreeMap<TimeKey, String>,
     errored: BTreeMap<TimeKey, String>,
-    /// By the time since when they are.
+    /// Ordered by when they were parked.
     parked: BTreeMap<TimeKey, String>,
-    /// Pods that were taken out and neither came back nor are done.
+    /// Pods that were popped and are neither requeued nor done.
     in_flight: HashMap<String, Meanwhile>,
     numbers: u64,
-    /// Where windows of time begin.
+    /// The origin of the backoff windows.
     beginning: Option<Instant>,
 }
 
 // === impl Waiting ===
 
 impl Waiting {
-    /// A pod that waits from now on.
+    /// A newly queued Pod.
     pub fn new(pod: Arc<PodInfo>, wakes: Wakes, now: Instant) -> Self {
         Self {
             pod,
@@ -111,7 +111,7 @@ impl Waiting {
         }
     }
 
-    /// When the back-off after its last attempt is over.
+    /// When the backoff after its last attempt ends.
     fn backoff_over(&self) -> Option<Instant> {
         let exponent = self.failures.checked_sub(1)?;
         let wait = FIRST_BACKOFF.saturating_mul(1 << exponent.min(10)).min(LONGEST_BACKOFF);
@@ -122,8 +122,7 @@ impl Waiting {
 // === impl Queue ===
 
 impl Queue {
-    /// A pod without a node came or changed. `helps` tells whether the change may help it, by the plugins that kept it
-    /// off.
+    /// Adds or updates an unbound Pod. `helps` decides, from the plugins that rejected it, whether an update requeues it.
     pub fn set(
         &mut self,
         pod: Arc<PodInfo>,
@@ -161,14 +160,14 @@ impl Queue {
         }
     }
 
-    /// A pod changed that may be taken out: it comes back as it is now. False: it was not taken out.
+    /// Records a new version of a popped Pod, to be used if it is requeued. Returns false if the Pod is not in flight.
     pub fn changed_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
         let Some(meanwhile) = self.in_flight.get_mut(pod.uid()) else { return false };
         *meanwhile = Meanwhile::Changed(pod.clone());
         true
     }
 
-    /// A pod is gone, is about to be, or has a node. If it is taken out it does not come back.
+    /// Removes a Pod that was deleted or bound, or is terminating. If it is in flight, it will not be requeued.
     pub fn remove(&mut self, uid: &str) {
         self.take(uid);
         if let Some(meanwhile) = self.in_flight.get_mut(uid) {
@@ -176,7 +175,7 @@ impl Queue {
         }
     }
 
-    /// Takes the next pod out; it comes back by [`Queue::failed`] or [`Queue::errored`], or is [`Queue::done`].
+    /// Takes the next Pod. The caller must follow up with [`Queue::failed`], [`Queue::errored`] or [`Queue::done`].
     pub fn pop(&mut self, now: Instant) -> Option<Waiting> {
         self.release(now);
         let uid = self.active.values().next().or_else(|| self.backoff.values().next())?.clone();
@@ -187,7 +186,7 @@ impl Queue {
         Some(waiting)
     }
 
-    /// No node would do: parked until something helps one of the plugins that stood in the way.
+    /// Parks an unschedulable Pod until an event helps one of the plugins that rejected it.
     pub fn failed(&mut self, waiting: Waiting, plugins: BTreeSet<&'static str>, now: Instant) {
         let Some(mut waiting) = self.come_back(waiting) else { return };
         waiting.failures += 1;
@@ -200,7 +199,7 @@ impl Queue {
         }
     }
 
-    /// Something went wrong: tried again after the back-off. Gives back the pod as it waits now; `None` where it is gone.
+    /// Requeues a Pod with backoff after an error. Returns its latest version, or `None` if it was removed.
     pub fn errored(&mut self, waiting: Waiting, now: Instant) -> Option<Arc<PodInfo>> {
         let mut waiting = self.come_back(waiting)?;
         waiting.failures += 1;
@@ -211,16 +210,16 @@ impl Queue {
         Some(pod)
     }
 
-    /// A pod that was taken out does not come back.
+    /// Finishes a popped Pod without requeueing it.
     pub fn done(&mut self, uid: &str) {
         self.in_flight.remove(uid);
     }
 
-    /// Something happened: pods that found no node, and that it may help, are up again.
+    /// Requeues the unschedulable Pods that an event may help.
     pub fn happened(&mut self, wakes: &Wakes, now: Instant, helps: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool) {
         let kept_off = |entry: &Entry| match entry.place {
             Place::Parked(_) => true,
-            // What comes back after an error has no plugin to be helped against.
+            // After an error, no plugin has rejected the Pod, so no hint applies.
             Place::Errored(_) => !entry.waiting.plugins.is_empty(),
             _ => false,
         };
@@ -233,7 +232,7 @@ impl Queue {
         }
     }
 
-    /// Parked pods that this is true of have a look again once their back-off is over, and not earlier.
+    /// Retries the matching parked Pods when their backoff ends, and not earlier.
     pub fn look_again(&mut self, now: Instant, applies: impl Fn(&PodInfo) -> bool) {
         let chosen = self.chosen(|entry| matches!(entry.place, Place::Parked(_)) && applies(&entry.waiting.pod));
         for uid in chosen {
@@ -253,20 +252,20 @@ impl Queue {
         !self.active.is_empty() || !self.backoff.is_empty() || self.next_due().is_some_and(|due| due <= now)
     }
 
-    /// When a pod that waits for its time is due next.
+    /// When the next backoff or parking timeout ends.
     pub fn next_due(&self) -> Option<Instant> {
         let first = |places: &BTreeMap<TimeKey, String>| places.keys().next().map(|(time, ..)| *time);
         let flush = first(&self.parked).map(|since| since + LONGEST_PARKED);
         [first(&self.backoff), first(&self.errored), flush].into_iter().flatten().min()
     }
 
-    /// How many pods wait: active, backing off, parked, gated.
+    /// The number of active, backing-off, parked and gated Pods.
     pub fn counts(&self) -> [usize; 4] {
         let [active, backoff, parked] = [self.active.len(), self.backoff.len() + self.errored.len(), self.parked.len()];
         [active, backoff, parked, self.entries.len() - active - backoff - parked]
     }
 
-    /// Lets pods go on whose time has come.
+    /// Moves on the Pods whose backoff or parking timeout has ended.
     fn release(&mut self, now: Instant) {
         let until = |places: &BTreeMap<TimeKey, String>, time: Instant| -> Vec<String> {
             places.range(..=(time, Reverse(i32::MIN), u64::MAX)).map(|(_, uid)| uid.clone()).collect()
@@ -284,7 +283,7 @@ impl Queue {
         }
     }
 
-    /// The start of the window in which the back-off ends.
+    /// The start of the window in which the backoff ends.
     fn time_key(&mut self, waiting: &Waiting, now: Instant) -> TimeKey {
         let beginning = *self.beginning.get_or_insert(now);
         let due = waiting.backoff_over().unwrap_or(now);
@@ -296,7 +295,7 @@ impl Queue {
         )
     }
 
-    /// The pod as it is now, unless it is gone.
+    /// The latest version of a popped Pod, unless it was removed.
     fn come_back(&mut self, mut waiting: Waiting) -> Option<Waiting> {
         match self.in_flight.remove(waiting.pod.uid()) {
             Some(Meanwhile::Gone) => return None,
@@ -308,7 +307,7 @@ impl Queue {
         Some(waiting)
     }
 
-    /// Active at once, or once its back-off is over.
+    /// Activates a Pod now, or when its backoff ends.
     fn wake(&mut self, mut waiting: Waiting, now: Instant) {
         waiting.queued = now;
         let key = self.time_key(&waiting, now);

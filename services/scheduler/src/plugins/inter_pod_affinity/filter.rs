@@ -1,4 +1,4 @@
-//! Required terms: which places have the pods that matter, counted over the whole cluster once.
+//! Required terms: counts the matching Pods per topology domain, once for the whole cluster.
 
 use std::collections::HashMap;
 
@@ -6,21 +6,21 @@ use crate::framework::{Ask, Check, Rejection};
 use crate::model::affinity::PodTerm;
 use crate::model::{NodeInfo, PodInfo};
 
-/// A place: a label of nodes and its value.
-type Place<'a> = (&'a str, &'a str);
+/// A topology domain: a node label and its value.
+type Domain<'a> = (&'a str, &'a str);
 
 pub(super) struct Neighbours<'a> {
     ask: Ask<'a>,
-    /// Places with pods that all of the pod's affinity terms mean.
-    wanted: HashMap<Place<'a>, i64>,
-    /// Places with pods that one of the pod's anti-affinity terms means.
-    unwanted: HashMap<Place<'a>, i64>,
-    /// Places where a pod does not want this one.
-    unwelcome: HashMap<Place<'a>, i64>,
+    /// Domains with Pods that match all of the Pod's affinity terms.
+    wanted: HashMap<Domain<'a>, i64>,
+    /// Domains with Pods that match one of its anti-affinity terms.
+    unwanted: HashMap<Domain<'a>, i64>,
+    /// Domains with Pods whose anti-affinity matches this Pod.
+    unwelcome: HashMap<Domain<'a>, i64>,
 }
 
 impl<'a> Neighbours<'a> {
-    /// `None` where no pod has anything to say about another.
+    /// `None` if no required term applies.
     pub(super) fn new(ask: Ask<'a>) -> Option<Self> {
         let own = &ask.pod.pod_affinity;
         let mut neighbours = Self { ask, wanted: HashMap::new(), unwanted: HashMap::new(), unwelcome: HashMap::new() };
@@ -60,12 +60,12 @@ impl<'a> Neighbours<'a> {
                 Some(domain) => near &= self.wanted.contains_key(&(term.topology_key.as_str(), domain)),
             }
         }
-        // The first of pods that want each other near finds none yet.
+        // The first Pod of a group with affinity to itself has nothing to match yet.
         near || (self.wanted.is_empty() && self.all_mean(self.ask.pod))
     }
 }
 
-fn note<'a>(places: &mut HashMap<Place<'a>, i64>, node: &'a NodeInfo, terms: impl Iterator<Item = &'a PodTerm>) {
+fn note<'a>(places: &mut HashMap<Domain<'a>, i64>, node: &'a NodeInfo, terms: impl Iterator<Item = &'a PodTerm>) {
     for term in terms {
         if let Some(domain) = term.domain(node) {
             *places.entry((term.topology_key.as_str(), domain)).or_default() += 1;

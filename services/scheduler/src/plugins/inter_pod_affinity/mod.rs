@@ -1,4 +1,4 @@
-//! InterPodAffinity: a pod runs near the pods that it wants near, and away from those that one of both wants away.
+//! InterPodAffinity: places a Pod by its own affinity and anti-affinity to other Pods, and by theirs to it.
 
 mod filter;
 mod score;
@@ -9,7 +9,7 @@ use crate::model::affinity::PodTerm;
 use crate::model::{NodeInfo, PodInfo};
 use crate::snapshot::Snapshot;
 
-/// A pod runs near the pods that it wants near, and away from those that one of both wants away.
+/// Places a Pod by inter-Pod affinity and anti-affinity.
 pub(crate) struct InterPodAffinity;
 
 impl Filter for InterPodAffinity {
@@ -24,7 +24,7 @@ impl Filter for InterPodAffinity {
         }
     }
 
-    /// Namespaces are not known here, so a term with a namespace selector is taken for one that may match.
+    /// Namespace labels are not available here, so a term with a namespace selector is assumed to match.
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
         let own = &pod.pod_affinity;
         let unknown = Snapshot::default();

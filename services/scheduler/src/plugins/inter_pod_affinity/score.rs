@@ -1,4 +1,4 @@
-//! Preferred terms: what each place is worth, by the pods there.
+//! Preferred terms: scores each topology domain by the Pods in it.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use crate::framework::{Ask, MAX_SCORE, Rate};
 use crate::model::affinity::PodTerm;
 use crate::model::{NodeInfo, PodInfo};
 
-/// What a required affinity term of a pod that runs counts for towards pods that it means.
+/// The weight of a running Pod's required affinity term for the Pods that it matches (`hardPodAffinityWeight`).
 const REQUIRED_WEIGHT: i64 = 1;
 
 pub(super) struct Attraction<'a> {

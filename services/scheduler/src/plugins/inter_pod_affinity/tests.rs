@@ -33,7 +33,7 @@ fn a_pod_goes_where_the_wanted_pods_are() {
     assert_eq!(fits(wants(), vec![]), [false, false, false, false]);
     let elsewhere = app("1", "db").on("a").set(&["metadata", "namespace"], "other".into());
     assert_eq!(fits(wants(), vec![elsewhere]), [false; 4]);
-    // The first of pods that want each other may go anywhere with the label.
+    // The first Pod of a group with affinity to itself may run on any node with the label.
     let like_itself = required(app("p", "web"), "podAffinity", term("web", "zone"));
     assert_eq!(fits(like_itself, vec![]), [true, true, true, false]);
 }

@@ -1,4 +1,4 @@
-//! One constraint: how uneven pods of a kind may be spread over the values of a label.
+//! A topology spread constraint: the maximum skew of matching Pods over the values of a node label.
 
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use trireme_machinery::labels::{Operator, Requirement, Selector};
@@ -7,12 +7,12 @@ use crate::model::{HOSTNAME, NodeInfo, PodInfo, selector, taints};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// What happens to a node that would make it too uneven.
+/// How a node that would exceed the skew is treated (`whenUnsatisfiable`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Strength {
-    /// The pod does not run there.
+    /// It is rejected.
     Hard,
-    /// It counts against the node.
+    /// Its score is lowered.
     Soft,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Constraint {
 }
 
 impl Constraint {
-    /// The pod's own constraints of a strength.
+    /// The Pod's own constraints of this strength.
     pub(super) fn of(pod: &PodInfo, strength: Strength) -> Vec<Self> {
         let wanted = match strength {
             Strength::Hard => "DoNotSchedule",
@@ -45,7 +45,7 @@ impl Constraint {
         !own(pod).is_empty()
     }
 
-    /// The soft constraints of a pod that has none: over nodes, and less so over zones.
+    /// The soft constraints of a Pod that has none: over nodes and, with a larger skew, over zones.
     pub(super) fn defaults(replicas: &Selector) -> Vec<Self> {
         if replicas.is_empty() {
             return Vec::new();
@@ -79,12 +79,12 @@ impl Constraint {
         }
     }
 
-    /// Which part of the cluster a node is in.
+    /// The node's topology domain.
     pub(super) fn domain<'n>(&self, node: &'n NodeInfo) -> Option<&'n str> {
         node.label(&self.topology_key).map(String::as_str)
     }
 
-    /// Whether pods on the node count.
+    /// Whether the node is eligible, so that its Pods are counted.
     pub(super) fn includes(&self, pod: &PodInfo, node: &NodeInfo) -> bool {
         (!self.honors_affinity || pod.node_affinity.allows(node))
             && (!self.honors_taints || taints::first_untolerated(node.taints(), pod.tolerations()).is_none())

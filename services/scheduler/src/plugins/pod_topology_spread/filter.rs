@@ -1,4 +1,4 @@
-//! Hard constraints: how many pods each domain has, and whether one more would make it too uneven.
+//! Hard constraints: counts the Pods per domain, and rejects nodes where one more would exceed the skew.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ pub(super) struct Skew<'a> {
 struct Domains<'a> {
     pods: HashMap<&'a str, i64>,
     fewest: i64,
-    /// Whether the pod itself is one that is counted.
+    /// Whether the Pod matches the constraint's own selector.
     counts_itself: bool,
 }
 

@@ -1,5 +1,5 @@
-//! PodTopologySpread: pods that belong together are spread over zones and nodes, by the pod's constraints or, where it
-//! has none, evenly over nodes and zones as far as it can be had.
+//! PodTopologySpread: spreads Pods over topology domains by their constraints. The replicas of a Pod without constraints are
+//! spread over nodes and zones where possible.
 
 mod constraint;
 mod filter;
@@ -11,7 +11,7 @@ use crate::model::{NodeInfo, PodInfo};
 
 use constraint::{Constraint, Strength};
 
-/// Pods that belong together are spread.
+/// Spreads Pods over topology domains.
 pub(crate) struct PodTopologySpread;
 
 impl Filter for PodTopologySpread {
@@ -58,7 +58,7 @@ impl Score for PodTopologySpread {
 
     fn prepare<'a>(&self, ask: Ask<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
         let own = Constraint::of(ask.pod, Strength::Soft);
-        // A node without all of the pod's own topologies is left out; the default ones are no demand.
+        // A node that lacks one of the Pod's own topology keys is left out; the default keys are optional.
         let (constraints, demand) =
             if Constraint::has_any(ask.pod) { (own, true) } else { (Constraint::defaults(ask.replicas), false) };
         (!constraints.is_empty())
@@ -66,7 +66,7 @@ impl Score for PodTopologySpread {
     }
 }
 
-/// How many pods of a namespace on a node a selector means; those that go do not count.
+/// How many Pods on the node are in the namespace and match the selector, not counting terminating ones.
 fn count(node: &NodeInfo, namespace: &str, constraint: &Constraint) -> i64 {
     if constraint.selector.is_empty() {
         return 0;

@@ -15,14 +15,14 @@ pub(super) struct Evenness<'a> {
 
 struct Weighted<'a> {
     constraint: Constraint,
-    /// Pods of each domain, where a domain is more than one node.
+    /// The number of Pods per domain, if a domain can be more than one node.
     pods: HashMap<&'a str, i64>,
-    /// Constraints over few domains would weigh too much otherwise.
+    /// Keeps constraints over few domains from dominating the score.
     weight: f64,
 }
 
 impl<'a> Evenness<'a> {
-    /// With `demand`, nodes that lack one of the topologies are left out.
+    /// With `demand`, nodes that lack one of the topology keys are left out.
     pub(super) fn new(ask: Ask<'a>, constraints: Vec<Constraint>, demand: bool, feasible: &[&'a NodeInfo]) -> Self {
         let complete = |node: &NodeInfo| !demand || constraints.iter().all(|c| c.domain(node).is_some());
         let left_out: HashSet<&str> = feasible.iter().filter(|node| !complete(node)).map(|node| node.name()).collect();
@@ -32,7 +32,7 @@ impl<'a> Evenness<'a> {
         let weighted = constraints
             .iter()
             .map(|constraint| {
-                // A node without the label is a domain of its own name, the empty one.
+                // Nodes without the label form the domain with the empty name.
                 let domain = |node: &'a NodeInfo| constraint.domain(node).unwrap_or_default();
                 let mut pods: HashMap<&str, i64> = HashMap::new();
                 if !constraint.is_by_node() {

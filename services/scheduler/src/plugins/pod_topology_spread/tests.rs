@@ -37,7 +37,7 @@ fn a_hard_constraint_keeps_zones_even() {
     assert_eq!(fits(hard(), nodes(), vec![web("1").on("a")]), [skewed.clone(), Ok(()), unlabelled.clone()]);
     assert_eq!(fits(hard(), nodes(), vec![web("1").on("a"), web("2").on("b")]), [Ok(()), Ok(()), unlabelled.clone()]);
     assert_eq!(fits(constrained("DoNotSchedule", json!({"maxSkew": 2})), nodes(), vec![web("1").on("a")])[0], Ok(()),);
-    // With fewer domains than wanted the least is taken for none.
+    // With fewer domains than `minDomains`, the global minimum counts as zero.
     assert_eq!(
         fits(constrained("DoNotSchedule", json!({"minDomains": 3})), nodes(), vec![web("1").on("a"), web("2").on("b")]),
         [skewed.clone(), skewed.clone(), unlabelled]
