@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 use sqlx::AnyPool;
 use trireme_database::{Database, DatabaseArgs, Migration};
 
@@ -39,6 +39,7 @@ impl Table {
         let result = tokio::time::timeout(TIMEOUT, attempt).await;
         let result = result.unwrap_or_else(|_| Err(anyhow!("no response within {TIMEOUT:?}")));
         self.is_migrated.store(result.is_ok(), Ordering::Relaxed);
-        result.context("database error")
+        // sqlx repeats each cause in its message, so the innermost one is enough.
+        result.map_err(|error| anyhow!("database error: {}", error.root_cause()))
     }
 }
