@@ -7,10 +7,14 @@
 mod apply;
 mod bus;
 mod certificates;
+mod cloud_database;
 mod faults;
 mod images;
 mod jaeger;
 mod life;
+mod load_balancer;
+mod postgres;
+mod recorder_database;
 mod registry;
 mod scale;
 mod stack;
