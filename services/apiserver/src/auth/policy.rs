@@ -8,11 +8,14 @@ const CLUSTER_ROLES: &str = include_str!("policy/cluster-roles.txt");
 const CLUSTER_ROLE_BINDINGS: &str = include_str!("policy/cluster-role-bindings.txt");
 const ROLES: &str = include_str!("policy/roles.txt");
 const ROLE_BINDINGS: &str = include_str!("policy/role-bindings.txt");
-/// Trireme-specific: shard leases, sync leases, and the built-in DNS, volume provisioner and metrics server.
+/// Trireme-specific: shard leases, sync leases, and the built-in services that Kubernetes has as add-ons.
 const OWN_CLUSTER_ROLES: &str = include_str!("policy/own-cluster-roles.txt");
 const OWN_CLUSTER_ROLE_BINDINGS: &str = include_str!("policy/own-cluster-role-bindings.txt");
 const OWN_ROLES: &str = include_str!("policy/own-roles.txt");
 const OWN_ROLE_BINDINGS: &str = include_str!("policy/own-role-bindings.txt");
+
+/// The binding that lets every user query the recorder, which then checks their access to the object.
+pub(crate) const HISTORY_READERS: &str = "trireme:history-reader";
 
 const BOOTSTRAPPING: &str = "kubernetes.io/bootstrapping";
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";

@@ -32,6 +32,8 @@ pub(crate) struct Roles {
     roles: Arc<Kind>,
     cluster_bindings: Arc<Kind>,
     bindings: Arc<Kind>,
+    /// Without a recorder, users have exactly upstream's default permissions.
+    has_recorder: bool,
 }
 
 impl Roles {
@@ -43,6 +45,7 @@ impl Roles {
             roles: around.kind(GROUP, "roles")?,
             cluster_bindings: around.kind(GROUP, "clusterrolebindings")?,
             bindings: around.kind(GROUP, "rolebindings")?,
+            has_recorder: around.config.enable_change_feed,
         })
     }
 
@@ -78,6 +81,7 @@ impl Duty for Roles {
         ensure_all(&self.objects, self.check(), roles.collect(), amend_role).await?;
         let bindings: Vec<(Arc<Kind>, Value)> = policy::bindings()
             .iter()
+            .filter(|binding| self.has_recorder || binding.name != policy::HISTORY_READERS)
             .map(policy::Binding::object)
             .map(|object| {
                 let kind = if meta::namespace(&object).is_empty() { &self.cluster_bindings } else { &self.bindings };
