@@ -20,6 +20,10 @@ use trireme_testkit::{Cluster, Options, installed, poll};
 
 use crate::support::LONG;
 
+/// The recorded cluster had no cloud provider, which labels Nodes and Pods with their zone, and no history API.
+const COMPONENTS: &str =
+    "--only store,nats,apiserver,controllers,scheduler,kubelet,proxy,network,dns,local-path,metrics-server";
+
 #[test]
 fn sessions_read_as_on_kubernetes() -> anyhow::Result<()> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/sessions");
@@ -34,7 +38,7 @@ fn sessions_read_as_on_kubernetes() -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    let cluster = Cluster::up(Options::default())?;
+    let cluster = Cluster::up(Options::new(COMPONENTS))?;
     let mut differences = String::new();
     for file in files {
         let session = std::fs::read_to_string(&file)?;

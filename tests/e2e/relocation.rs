@@ -49,7 +49,12 @@ fn a_running_cluster_can_be_copied_and_moved() -> anyhow::Result<()> {
     fs::rename(original.state(), moved.state())?;
     assert_eq!(status(&moved.state())?.1["status"], "Degraded");
     moved.stop()?;
-    assert_eq!(host_state()?, "lo\n");
+    // The kernel removes a deleted namespace's interfaces asynchronously.
+    poll::until("the host is clean", LONG, || {
+        let left = host_state()?;
+        ensure!(left == "lo\n", "{left}");
+        Ok(())
+    })?;
     moved.start()?;
     serves(&moved)
 }
