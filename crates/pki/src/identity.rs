@@ -178,6 +178,12 @@ impl Identity {
         Self::client("proxy", AuthorityName::Cluster, "system:kube-proxy", Some("system:node-proxier"))
     }
 
+    /// `trireme:network`, the network agent of every node.
+    #[must_use]
+    pub fn network() -> Self {
+        Self::client("network", AuthorityName::Cluster, "trireme:network", None)
+    }
+
     /// `system:kube-dns`.
     #[must_use]
     pub fn dns() -> Self {

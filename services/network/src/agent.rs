@@ -1,134 +1,131 @@
-//! The agent: makes the machine what the plan says.
+//! Applies the plan of the Pod network to the node.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use tracing::Instrument as _;
-use trireme_client::wake::{Reacted, parent};
 use trireme_client::{Store, Wakes};
-use trireme_telemetry::{SpanExt as _, span};
+use trireme_telemetry::SpanExt as _;
 
 use crate::Error;
 use crate::plan::{Plan, Settings, plan};
 use crate::system;
+use crate::table::{Family, Table};
+use crate::trace::Reactions;
 
-/// Plugins that the configuration names.
+/// The CNI plugins that the configuration refers to.
 const PLUGINS: [&str; 4] = ["bridge", "host-local", "portmap", "loopback"];
 
-/// Alone changes the node's network.
+/// The only writer of the node's routes, masquerading rules and CNI configuration.
 #[derive(Debug)]
 pub struct Agent {
     settings: Settings,
     conf_dir: PathBuf,
     mtu: Option<u32>,
     nodes: Store<Node>,
-    window: Duration,
-    reacted: Reacted,
-    /// The rules we wrote, and what the kernel listed then.
-    rules: Option<(String, String)>,
-    /// The plan that was carried out last.
-    done: Option<Plan>,
+    reactions: Reactions,
+    table: Table,
+    /// The last plan that was applied in full.
+    applied: Option<Plan>,
 }
 
 impl Agent {
-    /// An agent that has done nothing yet. `mtu`: as given by a flag.
+    /// An agent that has applied nothing yet. Without `mtu`, Pods get that of the node's interface.
     #[must_use]
     pub fn new(settings: Settings, conf_dir: PathBuf, mtu: Option<u32>, nodes: Store<Node>, window: Duration) -> Self {
-        Self { settings, conf_dir, mtu, nodes, window, reacted: Reacted::default(), rules: None, done: None }
+        let table = Table::new(Family::Ip, &settings.name);
+        Self { settings, conf_dir, mtu, nodes, reactions: Reactions::new(window), table, applied: None }
     }
 
-    /// The same agent, looking at other nodes: for tests, whose stores do not change by themselves.
+    /// Replaces the store of Nodes. For tests, whose stores are immutable.
     #[must_use]
     pub fn seeing(self, nodes: Store<Node>) -> Self {
         Self { nodes, ..self }
     }
 
-    /// Makes the machine what it should be. `false` while this node has no range of addresses.
+    /// Reconciles the node's network. Returns `false` while this node has no Pod CIDR.
     ///
     /// # Errors
-    /// The first thing that failed; the others are done nevertheless, except that Pods get no network before the rest
-    /// stands.
+    /// The first step that failed. The other steps still run, except for writing the CNI configuration.
     pub async fn sync(&mut self, wakes: &Wakes) -> Result<bool, Error> {
         let Some(plan) = plan(&self.nodes.list(), &self.settings) else { return Ok(false) };
-        if self.done.as_ref() == Some(&plan) {
-            // Nothing new: only a look whether everything is still so.
-            self.carry_out(&plan).await?;
+        if self.applied.as_ref() == Some(&plan) {
+            // Only repairs drift, which gets no span.
+            self.apply(&plan).await?;
             return Ok(true);
         }
-        for (node, why) in &plan.refused {
-            tracing::warn!(node, "skipping the route to a node: {why}");
+        for (node, reason) in &plan.refused {
+            tracing::warn!(node, "skipping the route to a node: {reason}");
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
-        let (parent, links) = parent(wakes, &self.reacted, now, self.window);
-        let span = span("sync network").parent(parent).links(&links).start();
-        if let Err(error) = self.carry_out(&plan).instrument(span.clone()).await {
+        let span = self.reactions.span("sync network", wakes);
+        if let Err(error) = self.apply(&plan).instrument(span.clone()).await {
             span.fail(error.to_string());
             return Err(error);
         }
-        self.reacted.note(wakes);
-        self.done = Some(plan);
+        self.reactions.record(wakes);
+        self.applied = Some(plan);
         Ok(true)
     }
 
-    async fn carry_out(&mut self, plan: &Plan) -> Result<(), Error> {
+    async fn apply(&mut self, plan: &Plan) -> Result<(), Error> {
         let mut outcome = Ok(());
-        let mut note = |what: &'static str, result: Result<bool, Error>| match result {
-            Ok(true) => tracing::info!("{what} changed"),
+        let mut record = |step: &'static str, result: Result<bool, Error>| match result {
+            Ok(true) => tracing::info!("{step} changed"),
             Ok(false) => {}
             Err(error) if outcome.is_ok() => outcome = Err(error),
-            Err(error) => tracing::error!(%error, "{what}"),
+            Err(error) => tracing::error!(%error, "failed to update {step}"),
         };
-        note("forwarding", system::enable_forwarding().await);
-        note("routes", system::set_routes(&plan.routes).await);
+        record("forwarding", system::enable_forwarding().await);
+        record("routes", system::set_routes(&plan.routes).await);
         let mut ranges = vec![self.settings.cluster_cidr.unwrap_or(plan.pod_cidr)];
         if !ranges[0].contains(plan.pod_cidr) {
             ranges.push(plan.pod_cidr);
         }
-        note("iptables", system::accept_forwarded(&ranges).await);
-        note("rules", self.set_rules(&plan.rules).await);
+        record("iptables", system::accept_forwarded(&ranges).await);
+        record("rules", self.set_rules(&plan.rules).await);
         outcome?;
-        // Last: the runtime gives Pods a network as soon as this file is there.
+        // Last, because the runtime starts Pods as soon as this file exists.
         let mtu = match (self.mtu, plan.node_ip) {
             (None, Some(address)) => system::mtu_of(address).await?,
             (given, _) => given,
         };
-        let list = format!("{:#}\n", plan.conflist(&self.settings, mtu));
-        if system::write_file(&self.conf_file(), &list)? {
-            tracing::info!(file = %self.conf_file().display(), range = %plan.pod_cidr, "CNI configuration written");
+        let file = conf_file(&self.conf_dir, &self.settings);
+        if system::write_file(&file, &format!("{:#}\n", plan.conflist(&self.settings, mtu)))? {
+            tracing::info!(file = %file.display(), range = %plan.pod_cidr, "CNI configuration written");
         }
         Ok(())
     }
 
     async fn set_rules(&mut self, script: &str) -> Result<bool, Error> {
-        let listed = system::rules(&self.settings.name).await?;
-        if let (Some((written, then)), Some(now)) = (&self.rules, &listed)
-            && written == script
-            && then == now
-        {
+        self.table.detect_drift().await?;
+        if self.table.is_current(Some(script)) {
             return Ok(false);
         }
-        system::set_rules(script).await?;
-        let listed = system::rules(&self.settings.name).await?.unwrap_or_default();
-        self.rules = Some((script.to_owned(), listed));
+        self.table.replace(script.to_owned()).await?;
         Ok(true)
-    }
-
-    fn conf_file(&self) -> PathBuf {
-        conf_file(&self.conf_dir, &self.settings)
     }
 }
 
-/// The CNI configuration of a network.
+/// The path of a network's CNI configuration.
 pub(crate) fn conf_file(dir: &Path, settings: &Settings) -> PathBuf {
     dir.join(format!("10-{}.conflist", settings.name))
 }
 
-/// Whether the CNI plugins are there.
+/// Removes a CNI configuration that has outlived the kernel's rules, as it does in a reboot. The runtime would otherwise
+/// start Pods before their policies are back.
+pub(crate) async fn withdraw_stale_configuration(dir: &Path, settings: &Settings) -> Result<(), Error> {
+    let file = conf_file(dir, settings);
+    if file.exists() && system::rules(&settings.name).await?.is_none() {
+        std::fs::remove_file(&file).map_err(|source| Error::File { path: file, source })?;
+    }
+    Ok(())
+}
+
+/// Checks that the CNI plugins are installed.
 ///
 /// # Errors
-/// Which one is not.
+/// Names the first missing plugin.
 pub fn check_plugins(dir: &Path) -> Result<(), Error> {
     match PLUGINS.iter().map(|name| dir.join(name)).find(|path| !path.exists()) {
         Some(missing) => Err(Error::NoPlugin(missing)),

@@ -1,8 +1,7 @@
-//! `--cleanup`: a network goes, with what its Pods left of it.
+//! `--cleanup`: removes a network and its Pods' leftovers.
 //!
-//! Pods that were ended by their runtime have left nothing. Where the runtime died first, the record that libcni keeps of
-//! each attachment still says what the plugins have made, and the plugins remove it. Everything is tried, and repeating
-//! it is harmless.
+//! A Pod that the runtime stopped leaves nothing. If the runtime died first, libcni's cached result of each attachment still
+//! lists what the plugins created, and they are called to remove it. Every step is attempted, and all are idempotent.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,17 +11,17 @@ use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::Error;
 use crate::agent::conf_file;
 use crate::plan::Settings;
-use crate::system::{self, COMMENT, IP, IPTABLES, LIMIT, NFT, run};
+use crate::system::{self, COMMAND_TIMEOUT, COMMENT, IP, IPTABLES, NFT, run};
+use crate::{Error, policy};
 
-/// Where libcni keeps its records.
+/// libcni's cache of results.
 pub const RESULTS: &str = "/var/lib/cni/results";
-/// Tables of agents are named so, or so with the instance behind it.
+/// The name of an agent's table, before any instance suffix.
 const TABLE: &str = "trireme";
 
-/// Where things are on the node.
+/// The node's CNI directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Places {
     /// CNI configurations.
@@ -33,10 +32,10 @@ pub struct Places {
     pub results: PathBuf,
 }
 
-/// Removes all that there is of the network.
+/// Removes the network from the node.
 ///
 /// # Errors
-/// The first thing that could not be removed; the others are nevertheless.
+/// The first step that failed. The other steps still run.
 pub async fn cleanup(settings: &Settings, places: &Places) -> Result<(), Error> {
     let mut outcome = Ok(());
     let mut note = |result: Result<(), Error>| match result {
@@ -52,11 +51,12 @@ pub async fn cleanup(settings: &Settings, places: &Places) -> Result<(), Error> 
     if link_exists(&settings.bridge) {
         note(run(IP, &["link", "delete", &settings.bridge], "").await.map(drop));
     }
+    note(policy::remove_table(settings).await);
     let table = &settings.name;
     note(run(NFT, &["-f", "-"], &format!("add table ip {table}\ndelete table ip {table}\n")).await.map(drop));
     match others().await {
-        // Agents that share a network namespace cannot tell apart their routes and rules of iptables: the last one's
-        // cleanup removes them, and those that lead over an interface go with it.
+        // Agents that share a network namespace cannot distinguish their routes and iptables rules, so the last one removes
+        // them all.
         Ok(others) if !others.is_empty() => {
             tracing::info!(?others, "keeping routes that other networks on this host use")
         }
@@ -77,7 +77,7 @@ async fn others() -> Result<Vec<String>, Error> {
     Ok(names.filter(|name| *name == TABLE || name.starts_with("trireme-")).map(str::to_owned).collect())
 }
 
-/// Takes back what [`system::accept_forwarded`] did.
+/// Reverts [`system::accept_forwarded`].
 async fn refuse_forwarded() -> Result<(), Error> {
     let rules = match run(IPTABLES, &["-w", "-S", "FORWARD"], "").await {
         Err(Error::Command { .. }) => return Ok(()),
@@ -142,14 +142,14 @@ fn records(dir: &Path, network: &str) -> Vec<PathBuf> {
     entries.filter(|entry| entry.file_name().to_str().is_some_and(is_ours)).map(|entry| entry.path()).collect()
 }
 
-/// Has the plugins remove what they made for an attachment, the last one first, as a runtime does for a Pod whose
-/// namespace is gone; then forgets it.
+/// Calls DEL on an attachment's plugins in reverse order, as a runtime does for a Pod whose namespace is gone, and removes
+/// its record.
 async fn detach(record: &Path, settings: &Settings, places: &Places) -> Result<(), Error> {
     let list = std::fs::read(conf_file(&places.conf_dir, settings)).ok();
     let list: Option<Value> = list.and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let text = std::fs::read(record).map_err(|source| Error::File { path: record.to_owned(), source })?;
     let known: Option<Value> = serde_json::from_slice(&text).ok();
-    // Without either there is nothing to go by, and the record is of no use to anybody.
+    // The plugins need both; without them the record is useless.
     if let (Some(list), Some(known)) = (list, known) {
         for plugin in list["plugins"].as_array().into_iter().flatten().rev() {
             let kind = plugin["type"].as_str().unwrap_or_default();
@@ -190,14 +190,15 @@ async fn call(bin_dir: &Path, kind: &str, known: &Value, config: &str) -> Result
         .spawn()
         .map_err(|error| failed(error.to_string()))?;
     let stdin = child.stdin.take();
-    let talk = async move {
+    let exchange = async move {
         if let Some(mut stdin) = stdin {
-            // One that fails early closes the pipe; what it says then is in its output.
+            // A plugin that fails early closes the pipe, and its output has the reason.
             let _ = stdin.write_all(config.as_bytes()).await;
         }
         child.wait_with_output().await
     };
-    let output = tokio::time::timeout(LIMIT, talk).await.map_err(|_| failed(format!("no answer within {LIMIT:?}")))?;
+    let output = tokio::time::timeout(COMMAND_TIMEOUT, exchange).await;
+    let output = output.map_err(|_| failed(format!("timed out after {COMMAND_TIMEOUT:?}")))?;
     let output = output.map_err(|error| failed(error.to_string()))?;
     if output.status.success() { Ok(()) } else { Err(failed(String::from_utf8_lossy(&output.stdout).into_owned())) }
 }

@@ -48,6 +48,9 @@ pub struct Args {
     /// MTU of Pods. Defaults to that of the interface with the node's address.
     #[arg(long, value_name = "BYTES")]
     pub(crate) mtu: Option<u32>,
+    /// Enforce NetworkPolicies. Disable it if another program enforces them.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) network_policy: bool,
     /// Interval between full reconciliations.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) sync_period: Duration,
@@ -66,19 +69,19 @@ impl Args {
         &self.common
     }
 
-    /// Whether the flags make sense and the plugins are there, to be asked before anything is started.
+    /// Validates the flags and checks that the plugins are installed.
     ///
     /// # Errors
-    /// What is wrong with which flag, or which plugin is missing.
+    /// Names the invalid flag or the missing plugin.
     pub fn check(&self) -> Result<(), Error> {
         self.settings()?;
         if self.cleanup { Ok(()) } else { check_plugins(&self.cni_bin_dir) }
     }
 
-    /// This node's name: as given, else the host's; in lower case.
+    /// This node's name in lower case: `--hostname-override`, else the host name.
     ///
     /// # Errors
-    /// When neither says one.
+    /// Neither is available.
     pub fn node_name(&self) -> Result<String, Error> {
         Ok(trireme_service::node_name(self.hostname_override.as_deref())?)
     }

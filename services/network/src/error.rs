@@ -1,4 +1,4 @@
-//! What can go wrong here.
+//! The agent's errors.
 
 use std::path::PathBuf;
 
@@ -30,7 +30,7 @@ pub enum Error {
     Failed {
         /// The command with its arguments.
         command: String,
-        /// What it said.
+        /// Its error output.
         reason: String,
     },
     /// A file can't be read or written.
@@ -42,9 +42,12 @@ pub enum Error {
         source: std::io::Error,
     },
     /// A CNI plugin that Pods need is not there.
-    #[error("{path} is missing: Pods can't be connected (install the package containernetworking-plugins, or say --cni-bin-dir)", path = .0.display())]
+    #[error("{path} is missing: Pods can't be connected (install the package containernetworking-plugins, or set --cni-bin-dir)", path = .0.display())]
     NoPlugin(PathBuf),
-    /// The API server can't be reached the way the flags say.
+    /// Policies do not see the packets that stay on the bridge.
+    #[error("NetworkPolicies are not enforced between the Pods of this node: run `modprobe br_netfilter` on the host")]
+    NoBridgeFiltering,
+    /// The client configuration is invalid.
     #[error(transparent)]
     Client(#[from] trireme_client::Error),
     /// The harness failed.

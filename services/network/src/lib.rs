@@ -1,26 +1,29 @@
-//! The pod network of a node.
+//! A node's Pod network and NetworkPolicy enforcement.
 //!
-//! Waits until the Node has a range of addresses, then gives the container runtime a CNI configuration (a bridge of its
-//! own, addresses by host-local, ports of the host by portmap), routes the other nodes' ranges to them, masquerades what
-//! leaves the pods' ranges, and lets the kernel forward.
+//! Once the Node has a Pod CIDR, the agent routes the other nodes' CIDRs to them, masquerades traffic that leaves the Pod
+//! network, and writes a CNI configuration (`bridge`, `host-local` and `portmap`) for the container runtime. [`plan`] is the
+//! pure planner, and [`system`] changes what differs on the node. [`policy`] filters the Pods' traffic.
 //!
-//! [`plan`] is pure: from the cluster's nodes to what this node's network should be. [`system`] looks at the machine and
-//! changes what differs. Actors: an informer of Nodes, and one task, the [`agent`], which alone changes the network. It
-//! wakes when a Node changes, and every `--sync-period` to undo what others changed.
+//! There are two supervised actors: [`agent::Agent`] and [`policy::Enforcer`]. Each syncs when a watched object changes, and
+//! every `--sync-period` to repair drift.
 //!
 //! Invariants:
-//! - The CNI configuration appears last, when Pods that get a network can use it, and whole.
-//! - Routes and rules of others are left alone; ours stay when the process ends. `--cleanup` ([`cleanup`]) removes them.
-//! - Nodes reach each other at their InternalIP without a router between them; there is no encapsulation.
+//! - The CNI configuration is written last and atomically, after the routes, rules and policies are in place.
+//! - Other programs' routes and rules are left alone. The agent's stay when it exits; `--cleanup` ([`cleanup`]) removes them.
+//! - Nodes reach each other's InternalIP without a router in between; there is no encapsulation.
 
+mod actor;
 pub mod agent;
 pub mod cleanup;
 mod config;
 mod entry;
 mod error;
 pub mod plan;
+pub mod policy;
 mod run;
 pub mod system;
+mod table;
+mod trace;
 
 pub use config::Args;
 pub use entry::main;

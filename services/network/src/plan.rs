@@ -1,4 +1,4 @@
-//! The planner: pure, from the nodes of the cluster to what this node's network should be.
+//! The pure planner: from the cluster's Nodes to this node's desired network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -12,7 +12,7 @@ use trireme_machinery::cidr::Cidr;
 /// The newest version that Debian's plugins and containerd 1.6 speak.
 const CNI_VERSION: &str = "1.0.0";
 
-/// What the flags say.
+/// The agent's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Name of the network and of the rules' table.
@@ -21,13 +21,13 @@ pub struct Settings {
     pub bridge: String,
     /// Range of all pods' addresses, if it is known.
     pub cluster_cidr: Option<Cidr>,
-    /// Where host-local keeps what it gave.
+    /// Where host-local records the allocated addresses.
     pub ipam_dir: PathBuf,
     /// This node.
     pub node_name: String,
 }
 
-/// What this node's network should be.
+/// This node's desired network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// This node's range of pods' addresses.
@@ -36,16 +36,16 @@ pub struct Plan {
     pub node_ip: Option<Ipv4Addr>,
     /// Other nodes' ranges and the addresses they are reached at.
     pub routes: BTreeMap<Cidr, Ipv4Addr>,
-    /// Nodes whose range is not believed, and why.
+    /// Nodes whose Pod CIDR is rejected, with the reason.
     pub refused: BTreeMap<String, String>,
     /// The table of rules, as one transaction.
     pub rules: String,
 }
 
-/// What this node's network should be; none while the node has no range that can be one.
+/// Plans this node's network; `None` while the node has no valid Pod CIDR.
 ///
-/// A node tells its range itself when it registers, so it is not believed blindly: what is no part of the Pods' range, or
-/// belongs to somebody already, would draw traffic of others to that node.
+/// A node can set its own Pod CIDR when it registers, so each one is validated. A CIDR outside the cluster's, or one that
+/// is already in use, would divert other traffic to that node.
 #[must_use]
 pub fn plan(nodes: &[Arc<Node>], settings: &Settings) -> Option<Plan> {
     let own = nodes.iter().find(|node| name(node) == settings.node_name)?;
@@ -57,7 +57,7 @@ pub fn plan(nodes: &[Arc<Node>], settings: &Settings) -> Option<Plan> {
     }
     let (mut routes, mut refused) = (BTreeMap::new(), BTreeMap::new());
     let mut taken = vec![(settings.node_name.clone(), pod_cidr)];
-    // Of two nodes with the same range, the one that was there first has it.
+    // Of two nodes with overlapping CIDRs, the older one wins.
     let mut others: Vec<&Arc<Node>> = nodes.iter().filter(|node| name(node) != settings.node_name).collect();
     others.sort_by_key(|node| (node.metadata.creation_timestamp.as_ref().map(|at| at.0), name(node).to_owned()));
     for node in others {
@@ -79,7 +79,7 @@ pub fn plan(nodes: &[Arc<Node>], settings: &Settings) -> Option<Plan> {
     Some(Plan { pod_cidr, node_ip: internal_ip(own), routes, refused, rules })
 }
 
-/// Why a range can't be one of Pods.
+/// Why a range cannot be a Pod CIDR.
 fn misplaced(range: Cidr, nodes: &[Ipv4Addr], settings: &Settings) -> Option<String> {
     match settings.cluster_cidr {
         Some(cluster) if !cluster.contains(range) => {

@@ -1,28 +1,28 @@
-//! The service: an informer of nodes, and the agent's loop.
+//! Starts the informers and the two sync loops: the Pod network's and the policies'.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, NodeStatus};
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
-use trireme_client::{Client, Config, Informer, Subscription, Tasks, Wakes};
+use trireme_client::{Client, Config, Informer, Tasks, Wakes};
+use trireme_service::Context;
 use trireme_service::health::{Flag, Scope};
-use trireme_service::tasks::OnPanic;
-use trireme_service::{CancellationToken, Context};
 
-use crate::Args;
-use crate::agent::Agent;
+use crate::actor::{Handle, Reconciler};
+use crate::agent::{self, Agent};
 use crate::cleanup::{self, Places};
+use crate::{Args, Error, policy};
 
-/// Pause after a failure.
-const RETRY: Duration = Duration::from_secs(2);
-/// Where the pages are, unless `--health-bind-address` says otherwise.
-const PAGES: &str = "127.0.0.1:10261";
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The default of `--health-bind-address`.
+const HEALTH_ADDRESS: &str = "127.0.0.1:10261";
 
-/// Runs the agent until the shutdown.
+/// Runs the agent until shutdown.
 ///
 /// # Errors
-/// When a flag is wrong, or the pages' address is taken.
+/// A flag is invalid, or the health endpoint's address is in use.
 pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let settings = args.settings()?;
     if args.cleanup {
@@ -32,64 +32,78 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         tracing::info!(network = settings.name, "removed");
         return Ok(());
     }
+    agent::withdraw_stale_configuration(&args.cni_conf_dir, &settings).await?;
     let client = Client::new(Config::from_args(&args.client, "trireme-network")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     let nodes = Informer::<Node>::builder(&client).transform(slim).start(&tasks);
     let ready = context.health.flag("pod-network", Scope::Ready);
-    context.serve_pages(PAGES, None).await?;
+
+    let (pods_may_start, mut policies_applied) = watch::channel(!args.network_policy);
+    if args.network_policy {
+        let controller = policy::Controller {
+            client,
+            tasks: tasks.clone(),
+            settings: settings.clone(),
+            sync_period: args.sync_period,
+            trace_window: args.trace_window,
+            ready: context.health.flag("network-policy", Scope::Ready),
+            pods_may_start,
+        };
+        let nodes = nodes.clone();
+        tasks.spawn("network policy", async move {
+            // An API server that has just started denies everything, which must not be mistaken for a missing role.
+            nodes.synced().await;
+            controller.run().await;
+        });
+    } else {
+        policy::remove_table(&settings).await?;
+    }
+    context.serve_pages(HEALTH_ADDRESS, None).await?;
 
     tracing::info!(node = settings.node_name, network = settings.name, "waiting for this node's Pod CIDR");
-    let agent = Agent::new(settings, args.cni_conf_dir.clone(), args.mtu, nodes.store(), args.trace_window);
-    let events = nodes.subscribe();
-    let shutdown = context.shutdown.clone();
-    context.tasks.spawn("agent", OnPanic::Shutdown, async move {
-        tokio::select! {
-            // The informer stays alive for as long as its events are wanted.
-            () = nodes.synced() => {}
-            () = shutdown.cancelled() => return,
+    let Args { cni_conf_dir, mtu, trace_window, sync_period, .. } = args;
+    let store = nodes.store();
+    let create = move || Agent::new(settings.clone(), cni_conf_dir.clone(), mtu, store.clone(), trace_window);
+    let agent = Handle::spawn("pod network", create);
+    tasks.spawn("pod network", async move {
+        nodes.synced().await;
+        // Fails only if the policy controller has stopped, at shutdown.
+        let may_start = policies_applied.wait_for(|applied| *applied).await.is_ok();
+        if may_start {
+            sync_loop(&agent, &nodes, sync_period, &ready).await;
         }
-        follow(agent, events, args.sync_period, &ready, &shutdown).await;
     });
     context.shutdown.cancelled().await;
     Ok(())
 }
 
-/// Keeps of a Node what the planner reads, so that images and heartbeats cost no memory.
+/// Drops what the planner does not read, such as a Node's images.
 fn slim(node: &mut Node) {
     node.metadata.managed_fields = None;
     node.metadata.annotations = None;
     if let Some(status) = &mut node.status {
-        let addresses = status.addresses.take();
-        *status = k8s_openapi::api::core::v1::NodeStatus { addresses, ..Default::default() };
+        *status = NodeStatus { addresses: status.addresses.take(), ..NodeStatus::default() };
     }
 }
 
-async fn follow(
-    mut agent: Agent,
-    mut events: Subscription<Node>,
-    period: Duration,
-    ready: &Flag,
-    shutdown: &CancellationToken,
-) {
-    let mut tick = tokio::time::interval(period);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+impl Reconciler for Agent {
+    type Request = Wakes;
+    type Response = bool;
+
+    async fn reconcile(&mut self, wakes: Wakes) -> Result<bool, Error> {
+        self.sync(&wakes).await
+    }
+}
+
+/// Syncs whenever a Node changes, and every `period`.
+async fn sync_loop(agent: &Handle<Agent>, nodes: &Informer<Node>, period: Duration, ready: &Flag) {
+    let mut events = nodes.subscribe();
+    let mut resync = tokio::time::interval(period);
+    resync.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut wakes = Wakes::default();
     loop {
-        match agent.sync(&wakes).await {
-            Ok(true) => {
-                wakes = Wakes::default();
-                ready.pass();
-            }
-            Ok(false) => ready.fail("this node has no range of addresses yet"),
-            Err(error) => {
-                tracing::error!(%error, "failed to reconcile the Pod network");
-                ready.fail(error.to_string());
-                tick.reset_after(RETRY);
-            }
-        }
         tokio::select! {
-            () = shutdown.cancelled() => return,
-            _ = tick.tick() => {}
+            _ = resync.tick() => {}
             event = events.recv() => match event {
                 Some(event) => wakes.merge(Wakes::from(event.cause)),
                 None => return,
@@ -97,6 +111,18 @@ async fn follow(
         }
         while let Ok(event) = events.try_recv() {
             wakes.merge(Wakes::from(event.cause));
+        }
+        match agent.reconcile(wakes.clone()).await {
+            Ok(true) => {
+                wakes = Wakes::default();
+                ready.pass();
+            }
+            Ok(false) => ready.fail("this node has no Pod CIDR yet"),
+            Err(error) => {
+                tracing::error!(%error, "failed to reconcile the Pod network");
+                ready.fail(error.to_string());
+                resync.reset_after(RETRY_INTERVAL);
+            }
         }
     }
 }

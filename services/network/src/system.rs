@@ -1,5 +1,5 @@
-//! The machine: files, kernel settings, routes and rules. Every function looks first and changes only what is not as it
-//! should be, and says whether it changed something.
+//! Changes the node's files, sysctls, routes and rules. Each function changes only what differs, and returns whether it
+//! changed anything.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,12 +14,15 @@ use trireme_machinery::cidr::Cidr;
 
 use crate::Error;
 
-/// Marks our routes among all others (a number that no routing daemon is known by).
+/// Identifies the agent's routes. No routing daemon uses this number.
 const ROUTE_PROTOCOL: &str = "117";
-/// Marks our rules of iptables.
+/// Identifies the agent's iptables rules.
 pub(crate) const COMMENT: &str = "trireme pods";
-/// How long a command may take.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+/// Starts the names of the proxy's iptables chains.
+const PROXY_CHAIN_PREFIX: &str = "TRI-";
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+const FILTER_BRIDGED_IPV4: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+const FILTER_BRIDGED_IPV6: &str = "/proc/sys/net/bridge/bridge-nf-call-ip6tables";
 
 /// A program and the Debian package that has it.
 #[derive(Clone, Copy)]
@@ -33,7 +36,7 @@ pub(crate) const NFT: Program = Program { name: "nft", package: "nftables" };
 pub(crate) const IPTABLES: Program = Program { name: "iptables", package: "iptables" };
 const MODPROBE: Program = Program { name: "modprobe", package: "kmod" };
 
-/// Writes a file whole: a reader sees the old content or the new one.
+/// Replaces a file atomically.
 ///
 /// # Errors
 /// When it can't be written.
@@ -45,7 +48,7 @@ pub fn write_file(path: &Path, content: &str) -> Result<bool, Error> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir).map_err(|source| failed(dir, source))?;
     }
-    // The runtime reads files by their ending, so this one it does not.
+    // The runtime ignores files with this extension.
     let new = PathBuf::from(format!("{}.new", path.display()));
     let write = || -> std::io::Result<()> {
         let mut file = std::fs::File::create(&new)?;
@@ -57,30 +60,45 @@ pub fn write_file(path: &Path, content: &str) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Lets the node forward packets, and its rules see what passes its bridges.
+/// Enables IP forwarding, and makes the rules apply to bridged packets.
 ///
 /// # Errors
-/// When forwarding can't be switched on.
+/// A sysctl cannot be set.
 pub async fn enable_forwarding() -> Result<bool, Error> {
-    let forward = switch_on("/proc/sys/net/ipv4/ip_forward")?;
-    let bridge = Path::new("/proc/sys/net/bridge/bridge-nf-call-iptables");
-    if !bridge.exists() {
-        // In a container there may be no modprobe; the kernel may have it built in.
+    let forwarding = switch_on("/proc/sys/net/ipv4/ip_forward")?;
+    if !load_br_netfilter().await {
+        static WARNED: std::sync::Once = std::sync::Once::new();
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "br_netfilter is not loaded, so Pods cannot reach Pods on this node through a Service; \
+                 run `modprobe br_netfilter` on the host"
+            );
+        });
+        return Ok(forwarding);
+    }
+    Ok(switch_on(FILTER_BRIDGED_IPV4)? || forwarding)
+}
+
+/// Makes the rules apply to all packets between the Pods of this node, which policies depend on.
+pub(crate) async fn require_bridge_filtering() -> Result<(), Error> {
+    if !load_br_netfilter().await {
+        return Err(Error::NoBridgeFiltering);
+    }
+    switch_on(FILTER_BRIDGED_IPV4)?;
+    // A kernel without IPv6 has nothing to filter.
+    if Path::new(FILTER_BRIDGED_IPV6).exists() {
+        switch_on(FILTER_BRIDGED_IPV6)?;
+    }
+    Ok(())
+}
+
+/// Returns whether the module is available.
+async fn load_br_netfilter() -> bool {
+    if !Path::new(FILTER_BRIDGED_IPV4).exists() {
+        // A container may lack modprobe; the sysctl shows whether it worked.
         let _ = run(MODPROBE, &["br_netfilter"], "").await;
     }
-    match bridge.exists() {
-        true => Ok(switch_on("/proc/sys/net/bridge/bridge-nf-call-iptables")? || forward),
-        false => {
-            static WARNED: std::sync::Once = std::sync::Once::new();
-            WARNED.call_once(|| {
-                tracing::warn!(
-                    "br_netfilter is not loaded, so Pods cannot reach Pods on this node through a Service; \
-                     run `modprobe br_netfilter` on the host"
-                );
-            });
-            Ok(forward)
-        }
-    }
+    Path::new(FILTER_BRIDGED_IPV4).exists()
 }
 
 fn switch_on(path: &str) -> Result<bool, Error> {
@@ -98,11 +116,10 @@ struct Route {
     gateway: Option<Ipv4Addr>,
 }
 
-/// Makes our routes these. Others' routes are left alone, also one of the same range: ours is then not made, and that
-/// is an error.
+/// Makes the agent's routes equal to `wanted`. Another program's route is never replaced; one for a wanted CIDR is an error.
 ///
 /// # Errors
-/// When a route can't be read, added or removed. The others are made nevertheless.
+/// A route cannot be listed, added or removed. The remaining routes are still updated.
 pub async fn set_routes(wanted: &BTreeMap<Cidr, Ipv4Addr>) -> Result<bool, Error> {
     let listing = run(IP, &["-4", "-json", "route", "show", "proto", ROUTE_PROTOCOL], "").await?;
     let present: Vec<Route> = if listing.trim().is_empty() {
@@ -129,7 +146,7 @@ pub async fn set_routes(wanted: &BTreeMap<Cidr, Ipv4Addr>) -> Result<bool, Error
         changed = true;
         let (is_ours, range, via) = (present.contains_key(range), range.to_string(), via.to_string());
         if is_ours {
-            // Not `replace`, which takes the first route of the range, whoever made it.
+            // Not `replace`, which would overwrite another program's route for the same CIDR.
             outcome = outcome.and(run(IP, &["route", "delete", &range, "proto", ROUTE_PROTOCOL], "").await.map(drop));
         }
         let add = ["route", "add", &range, "via", &via, "proto", ROUTE_PROTOCOL];
@@ -138,7 +155,7 @@ pub async fn set_routes(wanted: &BTreeMap<Cidr, Ipv4Addr>) -> Result<bool, Error
     outcome.map(|()| changed)
 }
 
-/// Replaces a table of rules, in one transaction.
+/// Runs an nft script as one transaction.
 ///
 /// # Errors
 /// When nft fails; the table is then as before.
@@ -146,26 +163,30 @@ pub async fn set_rules(script: &str) -> Result<(), Error> {
     run(NFT, &["-f", "-"], script).await.map(drop)
 }
 
-/// A table of rules as the kernel has it; none if there is no such table.
+/// Lists a table of the `ip` family; `None` if it does not exist.
 ///
 /// # Errors
 /// When nft can't be run.
 pub async fn rules(table: &str) -> Result<Option<String>, Error> {
-    match run(NFT, &["--stateless", "list", "table", "ip", table], "").await {
+    list_table("ip", table).await
+}
+
+pub(crate) async fn list_table(family: &str, table: &str) -> Result<Option<String>, Error> {
+    match run(NFT, &["--stateless", "list", "table", family, table], "").await {
         Ok(listing) => Ok(Some(listing)),
         Err(Error::Failed { .. }) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Lets packets of these ranges pass where iptables drops what it does not know, as Docker makes it.
+/// Accepts these ranges in iptables' FORWARD chain if that drops by default, as Docker configures it.
 ///
 /// # Errors
 /// When iptables fails.
 pub async fn accept_forwarded(ranges: &[Cidr]) -> Result<bool, Error> {
     let policy = match run(IPTABLES, &["-w", "-S", "FORWARD"], "").await {
         Ok(rules) => rules,
-        // Without iptables nobody drops by it.
+        // Without iptables there is no such chain.
         Err(Error::Command { .. }) => return Ok(false),
         Err(error) => return Err(error),
     };
@@ -173,13 +194,17 @@ pub async fn accept_forwarded(ranges: &[Cidr]) -> Result<bool, Error> {
     if !policy.lines().any(|line| blocking.iter().any(|rule| line.starts_with(rule))) {
         return Ok(false);
     }
+    // Below the proxy's jumps, which reject connections to Services without endpoints.
+    let rules = policy.lines().filter(|line| line.starts_with("-A "));
+    let proxy_jumps = (1..).zip(rules).filter(|(_, rule)| rule.contains(&format!("-j {PROXY_CHAIN_PREFIX}")));
+    let position = (proxy_jumps.last().map_or(0_usize, |(number, _)| number) + 1).to_string();
     let mut changed = false;
     for range in ranges {
         let range = range.to_string();
         for direction in ["-s", "-d"] {
-            let rule = ["FORWARD", direction, &range, "-m", "comment", "--comment", COMMENT, "-j", "ACCEPT"];
-            if run(IPTABLES, &[&["-w", "-C"], &rule[..]].concat(), "").await.is_err() {
-                run(IPTABLES, &[&["-w", "-I"], &rule[..]].concat(), "").await?;
+            let rule = [direction, &range, "-m", "comment", "--comment", COMMENT, "-j", "ACCEPT"];
+            if run(IPTABLES, &[&["-w", "-C", "FORWARD"], &rule[..]].concat(), "").await.is_err() {
+                run(IPTABLES, &[&["-w", "-I", "FORWARD", &position], &rule[..]].concat(), "").await?;
                 changed = true;
             }
         }
@@ -200,7 +225,7 @@ struct Address {
     local: Option<String>,
 }
 
-/// The largest packet of the interface that has this address.
+/// The MTU of the interface with this address.
 ///
 /// # Errors
 /// When ip fails.
@@ -210,7 +235,7 @@ pub async fn mtu_of(address: Ipv4Addr) -> Result<Option<u32>, Error> {
         .map_err(|error| Error::Failed { command: "ip address show".to_owned(), reason: error.to_string() })?;
     let address = address.to_string();
     let has = |link: &&Link| link.addr_info.iter().any(|info| info.local.as_deref() == Some(&address));
-    // The loopback's packets may be larger than any other interface's.
+    // The loopback's MTU exceeds that of any real interface.
     Ok(links.iter().find(has).filter(|link| link.ifname != "lo").map(|link| link.mtu))
 }
 
@@ -226,12 +251,12 @@ pub(crate) async fn run(program: Program, args: &[&str], input: &str) -> Result<
         .spawn()
         .map_err(not_run)?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that fails early closes the pipe; what it says then is in its output.
+        // A program that fails early closes the pipe, and its output has the reason.
         let _ = stdin.write_all(input.as_bytes()).await;
     }
-    let output = tokio::time::timeout(LIMIT, child.wait_with_output())
+    let output = tokio::time::timeout(COMMAND_TIMEOUT, child.wait_with_output())
         .await
-        .map_err(|_| failed(format!("no answer within {LIMIT:?}")))?
+        .map_err(|_| failed(format!("timed out after {COMMAND_TIMEOUT:?}")))?
         .map_err(not_run)?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -30,31 +30,31 @@ fn node(name: &str, range: Option<&str>, address: Ipv4Addr) -> Node {
     serde_json::from_value(node).unwrap()
 }
 
-fn nodes(second: Option<&str>) -> Store<Node> {
+pub(crate) fn nodes(second: Option<&str>) -> Store<Node> {
     let mut nodes = vec![node("n1", Some("10.244.0.0/24"), NODE_1)];
     nodes.push(node("n2", second, NODE_2));
     Store::of(Vec::new(), nodes)
 }
 
-fn agent(name: &str, dir: &Path, nodes: Store<Node>) -> Agent {
+pub(crate) fn agent(name: &str, dir: &Path, nodes: Store<Node>) -> Agent {
     Agent::new(settings(name, dir), dir.join("net.d"), None, nodes, Duration::from_secs(600))
 }
 
 /// Lets the agent do its work in its node's namespace.
-fn sync(namespace: &Namespace, mut agent: Agent) -> (Agent, Result<bool, Error>) {
+pub(crate) fn sync(namespace: &Namespace, mut agent: Agent) -> (Agent, Result<bool, Error>) {
     namespace.block_on(move || async move {
         let result = agent.sync(&Wakes::default()).await;
         (agent, result)
     })
 }
 
-fn conflist(dir: &Path, name: &str) -> Value {
+pub(crate) fn conflist(dir: &Path, name: &str) -> Value {
     let text = std::fs::read_to_string(dir.join(format!("net.d/10-trireme-{name}.conflist"))).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
 /// Runs the plugins of a configuration list on a Pod's namespace, as a container runtime does.
-fn add_pod(node: &Namespace, list: &Value, pod: &Namespace, ports: &Value) -> Ipv4Addr {
+pub(crate) fn add_pod(node: &Namespace, list: &Value, pod: &Namespace, ports: &Value) -> Ipv4Addr {
     let mut result = Value::Null;
     for plugin in list["plugins"].as_array().unwrap() {
         let mut config = plugin.clone();
@@ -171,7 +171,7 @@ fn record(dir: &Path, network: &str, pod: &Namespace, ports: &Value) -> PathBuf 
     path
 }
 
-fn settings(name: &str, dir: &Path) -> Settings {
+pub(crate) fn settings(name: &str, dir: &Path) -> Settings {
     Settings {
         name: format!("trireme-{name}"),
         bridge: format!("tri-{name}"),
@@ -207,6 +207,8 @@ fn cleanup_takes_everything_with_it_whatever_the_runtime_left() {
     let pod = Namespace::new("left").unwrap();
     add_pod(node, &conflist(dir.path(), "n1"), &pod, &ports);
     let record = record(dir.path(), "trireme-n1", &pod, &ports);
+    let policies = node.run(|| Command::new("nft").arg("add table inet trireme-n1").status().unwrap());
+    assert!(policies.success());
     let before = traces(node);
     for trace in ["tri-n1", "trireme-n1", "10.244.1.0/24", "8088", "trireme pods"] {
         assert!(before.contains(trace), "{trace}: {before}");

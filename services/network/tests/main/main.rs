@@ -3,4 +3,5 @@
 
 mod agent;
 mod machine;
+mod policy;
 mod routes;

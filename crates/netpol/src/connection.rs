@@ -1,0 +1,120 @@
+//! Decides whether policies allow a connection between two Pods.
+
+use crate::pod::{Namespaces, Pod};
+use crate::policy::{Direction, Policy, Rule};
+use crate::port::PortRange;
+
+/// A connection that one Pod opens to another.
+#[derive(Clone, Copy, Debug)]
+pub struct Connection<'a> {
+    /// The client.
+    pub from: &'a Pod,
+    /// The server.
+    pub to: &'a Pod,
+    /// The server's port, after a Service has translated it.
+    pub port: PortRange,
+}
+
+impl Connection<'_> {
+    /// The policies that block the connection at the client (egress) or at the server (ingress); empty if it is allowed.
+    ///
+    /// Policies only add up: either one of those that isolate the Pod allows the connection, or all of them block it.
+    #[must_use]
+    pub fn blocked_by<'p>(&self, direction: Direction, policies: &'p [Policy], known: &Namespaces) -> Vec<&'p Policy> {
+        let (subject, peer) = match direction {
+            Direction::Ingress => (self.to, self.from),
+            Direction::Egress => (self.from, self.to),
+        };
+        let isolating: Vec<&Policy> = policies.iter().filter(|policy| policy.isolates(subject, direction)).collect();
+        let allows = |rule: &Rule| rule.allows_peer(peer, known) && rule.allows_port(self.to, self.port);
+        let is_allowed = isolating.iter().filter_map(|policy| policy.rules(direction)).flatten().any(allows);
+        // A Pod cannot be isolated from itself.
+        if is_allowed || subject == peer { Vec::new() } else { isolating }
+    }
+}
+
+/// The expected results follow the field documentation of `networking.k8s.io/v1`.
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::Protocol::{Sctp, Tcp, Udp};
+    use crate::pod::labels;
+
+    fn pod(namespace: &str, app: &str, address: &str) -> Pod {
+        let ports = json!([{"name": "http", "containerPort": 8080}]);
+        let pod = json!({
+            "metadata": {"namespace": namespace, "name": app, "labels": {"app": app}},
+            "spec": {"containers": [{"ports": ports}]},
+            "status": {"podIPs": [{"ip": "fd00::1"}, {"ip": address}]},
+        });
+        Pod::parse(&pod).unwrap()
+    }
+
+    fn policy(spec: &Value) -> Policy {
+        Policy::parse(&json!({"metadata": {"namespace": "x", "name": "p"}, "spec": spec}))
+    }
+
+    /// Which of `x/a`, `y/a` and `y/b` may connect to `x/server`.
+    fn clients(specs: &[Value], port: PortRange) -> Vec<String> {
+        let team = |name: &str| (name.to_owned(), labels(&json!({"metadata": {"labels": {"team": name}}})));
+        let namespaces = Namespaces::from([team("x"), team("y")]);
+        let policies: Vec<Policy> = specs.iter().map(policy).collect();
+        let to = &pod("x", "server", "10.0.0.9");
+        let is_allowed = |from: &&Pod| {
+            let blocked_by = |direction| Connection { from, to, port }.blocked_by(direction, &policies, &namespaces);
+            blocked_by(Direction::Ingress).is_empty() && blocked_by(Direction::Egress).is_empty()
+        };
+        let all = [pod("x", "a", "10.0.0.1"), pod("y", "a", "10.0.1.1"), pod("y", "b", "10.0.1.2")];
+        all.iter().filter(is_allowed).map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect()
+    }
+
+    #[test]
+    fn peers() {
+        let from = |peers: Value| clients(&[json!({"ingress": [{"from": peers}]})], PortRange::single(Tcp, 80));
+        let (app, team) = (json!({"matchLabels": {"app": "a"}}), json!({"matchLabels": {"team": "y"}}));
+        assert_eq!(from(json!([])), ["x/a", "y/a", "y/b"]);
+        assert_eq!(from(json!([{"podSelector": app}])), ["x/a"]);
+        assert_eq!(from(json!([{"namespaceSelector": team}])), ["y/a", "y/b"]);
+        assert_eq!(from(json!([{"namespaceSelector": team, "podSelector": app}])), ["y/a"]);
+        assert_eq!(from(json!([{"namespaceSelector": team}, {"podSelector": app}])), ["x/a", "y/a", "y/b"]);
+        assert_eq!(from(json!([{"ipBlock": {"cidr": "10.0.1.0/24", "except": ["10.0.1.1/32"]}}])), ["y/b"]);
+        assert!(from(json!([{"ipBlock": {"cidr": "::/0"}}])).is_empty());
+    }
+
+    #[test]
+    fn ports() {
+        for (port, protocol, number, expected) in [
+            (json!({"port": 80}), Tcp, 80, true),
+            (json!({"port": 80}), Udp, 80, false),
+            (json!({"port": 80, "protocol": "SCTP"}), Tcp, 80, false),
+            (json!({"port": 80, "protocol": "SCTP"}), Sctp, 80, true),
+            (json!({"protocol": "UDP"}), Udp, 53, true),
+            (json!({"port": 80, "endPort": 90}), Tcp, 90, true),
+            (json!({"port": 80, "endPort": 90}), Tcp, 91, false),
+            (json!({"port": "http"}), Tcp, 8080, true),
+            (json!({"port": "http", "protocol": "UDP"}), Udp, 8080, false),
+            (json!({"port": "unknown"}), Tcp, 8080, false),
+        ] {
+            let allowed = clients(&[json!({"ingress": [{"ports": [port]}]})], PortRange::single(protocol, number));
+            assert_eq!(!allowed.is_empty(), expected, "{port} for {protocol} {number}");
+        }
+    }
+
+    #[test]
+    fn policy_types_decide_the_direction_and_policies_add_up() {
+        let allowed = |specs: &[Value]| clients(specs, PortRange::single(Tcp, 80));
+        assert!(allowed(&[json!({})]).is_empty());
+        assert_eq!(allowed(&[json!({}), json!({"ingress": [{}]})]).len(), 3);
+        assert!(allowed(&[json!({}), json!({"policyTypes": ["Egress"], "ingress": [{}]})]).is_empty());
+        assert_eq!(allowed(&[json!({"policyTypes": ["Egress"]})]), ["y/a", "y/b"]);
+        assert_eq!(allowed(&[json!({"podSelector": {"matchLabels": {"app": "other"}}})]).len(), 3);
+    }
+
+    #[test]
+    fn host_network_and_finished_pods_are_outside_policies() {
+        assert_eq!(Pod::parse(&json!({"spec": {"hostNetwork": true}})), None);
+        assert_eq!(Pod::parse(&json!({"status": {"phase": "Succeeded", "podIP": "10.0.0.1"}})), None);
+    }
+}

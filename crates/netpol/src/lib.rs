@@ -1,0 +1,18 @@
+//! Evaluates NetworkPolicies, without I/O.
+//!
+//! The network agent compiles [`Policy`]s into firewall rules, and `trireme why` asks which of them block a
+//! [`Connection`]. Both use this crate, so that they read a policy in the same way.
+//!
+//! Parsing never fails. The API server validates policies; a part that is malformed all the same allows nothing.
+
+mod addresses;
+mod connection;
+mod pod;
+mod policy;
+mod port;
+
+pub use addresses::AddressSet;
+pub use connection::Connection;
+pub use pod::{Labels, Namespaces, Pod, labels};
+pub use policy::{Direction, Peer, Policy, Rule};
+pub use port::{Port, PortRange, Protocol};

@@ -1,0 +1,86 @@
+//! Keeps the kernel's table in line with the plan.
+
+use std::time::{Duration, Instant};
+
+use tracing::Instrument as _;
+use trireme_client::Wakes;
+use trireme_netpol::Direction;
+use trireme_telemetry::SpanExt as _;
+
+use super::nft;
+use super::plan::{Access, Cluster, Plan, plan};
+use crate::Error;
+use crate::plan::Settings;
+use crate::table::{Family, Table};
+use crate::trace::Reactions;
+
+/// The only writer of the policy table.
+#[derive(Debug)]
+pub struct Enforcer {
+    settings: Settings,
+    table: Table,
+    reactions: Reactions,
+}
+
+impl Enforcer {
+    /// An enforcer that replaces whatever table it finds.
+    #[must_use]
+    pub fn new(settings: Settings, trace_window: Duration) -> Self {
+        let table = Table::new(Family::Inet, &settings.name);
+        Self { settings, table, reactions: Reactions::new(trace_window) }
+    }
+
+    /// Enforces the cluster's policies. Runs no command unless the rules have changed or [`Self::verify`] found them altered.
+    ///
+    /// # Errors
+    /// nft failed, and the previous rules are still in force.
+    pub async fn sync(&mut self, cluster: &Cluster, wakes: &Wakes) -> Result<(), Error> {
+        let started = Instant::now();
+        let plan = plan(cluster, &self.settings.node_name);
+        let Settings { name, bridge, .. } = &self.settings;
+        let script = (!plan.is_empty()).then(|| nft::script(&plan, name, bridge));
+        metrics::gauge!("trireme_network_policies").set(cluster.policies.len() as f64);
+        if self.table.is_current(script.as_deref()) {
+            return Ok(());
+        }
+        let span = self.reactions.span("sync network policies", wakes);
+        let result = match script {
+            Some(script) => self.table.replace(script).instrument(span.clone()).await,
+            None => self.table.delete().instrument(span.clone()).await,
+        };
+        if let Err(error) = &result {
+            span.fail(error.to_string());
+            metrics::counter!("trireme_network_policy_sync_failures_total").increment(1);
+            return result;
+        }
+        self.reactions.record(wakes);
+        metrics::histogram!("trireme_network_policy_sync_duration_seconds").record(started.elapsed());
+        record_isolated_pods(&plan);
+        span.in_scope(|| tracing::info!(policies = cluster.policies.len(), "network policies applied"));
+        Ok(())
+    }
+
+    /// Makes the next sync rewrite the table if another program has changed it.
+    ///
+    /// # Errors
+    /// nft cannot be run.
+    pub async fn verify(&mut self) -> Result<(), Error> {
+        if self.table.detect_drift().await? {
+            tracing::warn!("another program changed the network policy rules; rewriting them");
+        }
+        Ok(())
+    }
+}
+
+/// Stops enforcing policies on this node.
+pub(crate) async fn remove_table(settings: &Settings) -> Result<(), Error> {
+    Table::new(Family::Inet, &settings.name).delete().await
+}
+
+fn record_isolated_pods(plan: &Plan) {
+    for direction in [Direction::Ingress, Direction::Egress] {
+        let pods = plan.get(&direction).into_iter().flat_map(|filter| filter.values());
+        let isolated = pods.filter(|access| matches!(access, Access::Isolated(_))).count();
+        metrics::gauge!("trireme_network_isolated_pods", "direction" => direction.to_string()).set(isolated as f64);
+    }
+}

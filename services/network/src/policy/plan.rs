@@ -1,0 +1,241 @@
+//! The pure planner: from the cluster's policies and Pods to what each Pod of one node may do.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use trireme_netpol::{AddressSet, Direction, Labels, Namespaces, Peer, Pod, Policy, Port, PortRange, Protocol, Rule};
+
+const DNS_PORT: u16 = 53;
+
+/// A snapshot of the objects that determine the rules.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    /// All NetworkPolicies.
+    pub policies: Vec<Arc<Policy>>,
+    /// The Pods of all nodes, by address.
+    pub pods: BTreeMap<Ipv4Addr, Arc<Pod>>,
+    /// The labels of all namespaces.
+    pub namespaces: Namespaces,
+    /// The cluster IP of the DNS Service, if its servers are not Pods.
+    pub dns: Option<Ipv4Addr>,
+}
+
+/// The filter of each direction that has a policy anywhere in the cluster.
+pub(super) type Plan = BTreeMap<Direction, Filter>;
+
+/// The access of each known Pod of the node. Any other address is blocked.
+pub(super) type Filter = BTreeMap<Ipv4Addr, Access>;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// No policy selects the Pod.
+    Unrestricted,
+    /// Only these connections are allowed.
+    Isolated(Vec<Allowance>),
+}
+
+/// Connections that a policy allows.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Allowance {
+    /// `namespace/name`.
+    pub(super) policy: String,
+    pub(super) remote: Remote,
+    /// `None` allows every port and protocol.
+    pub(super) ports: Option<PortRange>,
+}
+
+/// The other end of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Remote {
+    Any,
+    Addresses(Arc<AddressSet>),
+    /// A Service's cluster IP. Unlike the others, it and its ports are matched before the proxy translates them.
+    Service(Ipv4Addr),
+}
+
+pub(super) fn plan(cluster: &Cluster, node: &str) -> Plan {
+    let has_policy = |direction: &Direction| cluster.policies.iter().any(|policy| policy.rules(*direction).is_some());
+    let directions = [Direction::Ingress, Direction::Egress].into_iter().filter(has_policy);
+    directions.map(|direction| (direction, filter(cluster, node, direction))).collect()
+}
+
+fn filter(cluster: &Cluster, node: &str, direction: Direction) -> Filter {
+    let local: Vec<_> = cluster.pods.iter().filter(|(_, pod)| pod.node == node).collect();
+    let mut isolated: BTreeMap<Ipv4Addr, Vec<Allowance>> = BTreeMap::new();
+    for policy in &cluster.policies {
+        let subjects: Vec<_> = local.iter().filter(|(_, pod)| policy.isolates(pod, direction)).collect();
+        if subjects.is_empty() {
+            continue;
+        }
+        // Resolving peers visits every Pod of the cluster, so all subjects share the result.
+        let rules = policy.rules(direction).unwrap_or_default();
+        let rules: Vec<Resolved<'_>> = rules.iter().map(|rule| Resolved::new(rule, cluster)).collect();
+        let egress: Vec<Grant> = match direction {
+            Direction::Ingress => Vec::new(),
+            Direction::Egress => rules.iter().flat_map(|rule| rule.egress(cluster)).collect(),
+        };
+        for (address, pod) in subjects {
+            let grants = match direction {
+                Direction::Ingress => rules.iter().flat_map(|rule| rule.ingress(pod)).collect(),
+                Direction::Egress => egress.clone(),
+            };
+            let allowance = |(remote, ports)| Allowance { policy: policy.to_string(), remote, ports };
+            isolated.entry(**address).or_default().extend(grants.into_iter().map(allowance));
+        }
+    }
+    let mut access = |address: &Ipv4Addr| isolated.remove(address).map_or(Access::Unrestricted, Access::Isolated);
+    local.iter().map(|(address, _)| (**address, access(address))).collect()
+}
+
+/// An [`Allowance`] without its policy.
+type Grant = (Remote, Option<PortRange>);
+
+/// A rule with its peers resolved to addresses.
+struct Resolved<'a> {
+    rule: &'a Rule,
+    /// `None` if no address matches.
+    remote: Option<Remote>,
+}
+
+impl<'a> Resolved<'a> {
+    fn new(rule: &'a Rule, cluster: &Cluster) -> Self {
+        let Some(peers) = &rule.peers else { return Self { rule, remote: Some(Remote::Any) } };
+        let mut ranges = Vec::new();
+        for peer in peers {
+            if let Peer::Block(block) = peer {
+                ranges.extend(block.ranges());
+            } else {
+                let pods = cluster.pods.iter().filter(|(_, pod)| peer.matches(pod, &cluster.namespaces));
+                ranges.extend(pods.map(|(address, _)| (*address, *address)));
+            }
+        }
+        let addresses: AddressSet = ranges.into_iter().collect();
+        Self { rule, remote: (!addresses.is_empty()).then(|| Remote::Addresses(Arc::new(addresses))) }
+    }
+
+    /// Named ports are those of `subject`, which is the destination.
+    fn ingress(&self, subject: &Pod) -> Vec<Grant> {
+        let Some(remote) = &self.remote else { return Vec::new() };
+        let Some(ports) = &self.rule.ports else { return vec![(remote.clone(), None)] };
+        ports.iter().filter_map(|port| subject.resolve(port)).map(|range| (remote.clone(), Some(range))).collect()
+    }
+
+    fn egress(&self, cluster: &Cluster) -> Vec<Grant> {
+        let mut grants = self.dns(cluster);
+        let Some(remote) = &self.remote else { return grants };
+        let Some(ports) = &self.rule.ports else {
+            grants.push((remote.clone(), None));
+            return grants;
+        };
+        for port in ports {
+            match port {
+                Port::Numbered(range) => grants.push((remote.clone(), Some(*range))),
+                Port::Named(..) => grants.extend(self.named_egress(port, cluster)),
+            }
+        }
+        grants
+    }
+
+    /// A name can stand for a different number in each destination Pod, so the peers are grouped by number.
+    fn named_egress(&self, port: &Port, cluster: &Cluster) -> Vec<Grant> {
+        let mut groups: BTreeMap<PortRange, Vec<(Ipv4Addr, Ipv4Addr)>> = BTreeMap::new();
+        for (address, pod) in cluster.pods.iter().filter(|(_, pod)| self.rule.allows_peer(pod, &cluster.namespaces)) {
+            if let Some(range) = pod.resolve(port) {
+                groups.entry(range).or_default().push((*address, *address));
+            }
+        }
+        let grant = |(range, pods)| (Remote::Addresses(Arc::new(AddressSet::from_iter(pods))), Some(range));
+        groups.into_iter().map(grant).collect()
+    }
+
+    /// Policies allow DNS by selecting CoreDNS's Pods or port 53. Trireme's DNS server is not a Pod and may listen on
+    /// another port, so a rule that would allow such a Pod allows the DNS Service.
+    fn dns(&self, cluster: &Cluster) -> Vec<Grant> {
+        let Some(address) = cluster.dns else { return Vec::new() };
+        let server = dns_pod(address);
+        if !self.rule.allows_peer(&server, &cluster.namespaces) {
+            return Vec::new();
+        }
+        let ports = server.named_ports.iter().map(|(_, port)| *port);
+        let allowed = ports.filter(|port| self.rule.allows_port(&server, *port));
+        allowed.map(|port| (Remote::Service(address), Some(port))).collect()
+    }
+}
+
+/// A CoreDNS Pod, as kubeadm deploys it.
+fn dns_pod(address: Ipv4Addr) -> Pod {
+    let port = |name: &str, protocol| (name.to_owned(), PortRange::single(protocol, DNS_PORT));
+    Pod {
+        namespace: "kube-system".to_owned(),
+        name: "coredns".to_owned(),
+        node: String::new(),
+        labels: Labels::from([("k8s-app".to_owned(), "kube-dns".to_owned())]),
+        address: Some(address),
+        named_ports: vec![port("dns", Protocol::Udp), port("dns-tcp", Protocol::Tcp)],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const DNS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
+
+    fn address(host: u8) -> Ipv4Addr {
+        Ipv4Addr::new(10, 244, 0, host)
+    }
+
+    /// Pods 1 (`app=a`) and 2 are on node `n1`, and Pod 3 is on `n2`. Each has a port `http` of 8000 plus its number.
+    fn cluster(spec: &Value) -> Cluster {
+        let pod = |host: u8, app: &str, node: &str| {
+            let ports = json!([{"name": "http", "containerPort": 8000 + u16::from(host)}]);
+            let pod = json!({
+                "metadata": {"namespace": "x", "labels": {"app": app}},
+                "spec": {"nodeName": node, "containers": [{"ports": ports}]},
+            });
+            (address(host), Arc::new(Pod::parse(&pod).unwrap()))
+        };
+        let policy = Policy::parse(&json!({"metadata": {"namespace": "x", "name": "p"}, "spec": spec}));
+        Cluster {
+            policies: vec![Arc::new(policy)],
+            pods: [pod(1, "a", "n1"), pod(2, "b", "n1"), pod(3, "b", "n2")].into(),
+            namespaces: [("kube-system".to_owned(), Labels::new())].into(),
+            dns: Some(DNS),
+        }
+    }
+
+    fn egress_of_first_pod(rule: &Value) -> Vec<Grant> {
+        let plan = plan(&cluster(&json!({"policyTypes": ["Egress"], "egress": [rule]})), "n1");
+        let Access::Isolated(allowances) = &plan[&Direction::Egress][&address(1)] else { panic!("{plan:?}") };
+        allowances.iter().map(|allowance| (allowance.remote.clone(), allowance.ports)).collect()
+    }
+
+    #[test]
+    fn only_directions_with_a_policy_are_filtered_and_only_for_local_pods() {
+        assert!(plan(&Cluster::default(), "n1").is_empty());
+        let plan = plan(&cluster(&json!({"podSelector": {"matchLabels": {"app": "a"}}})), "n1");
+        let ingress = [(address(1), Access::Isolated(Vec::new())), (address(2), Access::Unrestricted)];
+        assert_eq!(plan, [(Direction::Ingress, ingress.into())].into());
+    }
+
+    #[test]
+    fn a_named_egress_port_is_resolved_in_each_destination() {
+        let rule = json!({"to": [{"podSelector": {"matchLabels": {"app": "b"}}}], "ports": [{"port": "http"}]});
+        let grant = |host: u8, port: u16| {
+            let pod = AddressSet::from_iter([(address(host), address(host))]);
+            (Remote::Addresses(Arc::new(pod)), Some(PortRange::single(Protocol::Tcp, port)))
+        };
+        assert_eq!(egress_of_first_pod(&rule), [grant(2, 8002), grant(3, 8003)]);
+    }
+
+    #[test]
+    fn a_rule_for_coredns_allows_the_dns_service() {
+        let to = |app: &str| json!([{"namespaceSelector": {}, "podSelector": {"matchLabels": {"k8s-app": app}}}]);
+        let rule = json!({"to": to("kube-dns"), "ports": [{"port": 53, "protocol": "UDP"}]});
+        assert_eq!(egress_of_first_pod(&rule), [(Remote::Service(DNS), Some(PortRange::single(Protocol::Udp, 53)))]);
+        assert_eq!(egress_of_first_pod(&json!({"to": to("other")})), []);
+    }
+}
