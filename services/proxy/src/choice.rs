@@ -6,19 +6,19 @@ use crate::view::{Endpoint, NodeView, ServicePort};
 
 type Address = (Ipv4Addr, u16);
 
-/// The endpoints of a service port, by who asks.
+/// The usable endpoints of a service port, by traffic policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Choice {
     /// Of the whole cluster.
     pub(crate) cluster: Vec<Address>,
     /// Of this node.
     pub(crate) local: Vec<Address>,
-    /// Some endpoint somewhere would answer: traffic that may not go there is dropped, not refused.
+    /// Whether any node has a usable endpoint. Traffic that may not use it is dropped rather than rejected.
     pub(crate) any: bool,
 }
 
 impl Choice {
-    /// Ready endpoints, or, while there is none, those that are about to go and still answer.
+    /// The ready endpoints or, if there are none, the terminating ones that are still serving.
     pub(crate) fn new(port: &ServicePort, node: &NodeView) -> Self {
         let usable = |endpoint: &Endpoint| endpoint.ready || (endpoint.serving && endpoint.terminating);
         Self {
@@ -37,7 +37,7 @@ fn best(port: &ServicePort, wanted: impl Fn(&Endpoint) -> bool) -> Vec<Address> 
     if ready.is_empty() { select(|e| e.serving && e.terminating) } else { ready }
 }
 
-/// The ready endpoints meant for this node's zone, if all ready ones say which zones they are for and some say ours.
+/// The ready endpoints hinted for this node's zone, if there are any and all ready endpoints have hints.
 fn in_zone(port: &ServicePort, node: &NodeView) -> Option<Vec<Address>> {
     let zone = node.zone.as_ref()?;
     let mut ready = port.endpoints.iter().filter(|(_, endpoint)| endpoint.ready).peekable();

@@ -4,19 +4,19 @@ mod file;
 
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum as _};
 use trireme_client::ClientArgs;
 use trireme_machinery::cidr::Cidr;
 use trireme_service::CommonArgs;
 use trireme_service::args::parse_duration;
 
-use crate::Error;
 use crate::plan::{NodePorts, Options};
+use crate::{Error, Mode};
 
-/// Where the health page is, if nobody says another port.
+/// The default port of the /healthz endpoint.
 const HEALTHZ_PORT: u16 = 10256;
 
-/// Services on a node, as nftables rules.
+/// Implements Services on a node, as nftables or iptables rules.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "trireme-proxy", version)]
 pub struct Args {
@@ -27,7 +27,7 @@ pub struct Args {
     /// Name of this node.
     #[arg(long, value_name = "NAME")]
     pub(crate) hostname_override: Option<String>,
-    /// nftables or iptables. Both program nftables and differ only in the default of --nodeport-addresses.
+    /// nftables or iptables. The other mode's rules are removed.
     #[arg(long, value_name = "MODE", default_value = "nftables")]
     pub(crate) proxy_mode: String,
     /// Comma-separated Pod CIDRs. Traffic to a cluster IP from any other address is masqueraded.
@@ -38,27 +38,27 @@ pub struct Args {
     #[arg(long, value_name = "CIDRS", value_delimiter = ',')]
     pub(crate) nodeport_addresses: Vec<String>,
     /// Bit of the packet mark that requests masquerading.
-    #[arg(long, value_name = "BIT", default_value_t = 14)]
+    #[arg(long, visible_alias = "iptables-masquerade-bit", value_name = "BIT", default_value_t = 14)]
     pub(crate) nftables_masquerade_bit: u8,
     /// Masquerade all traffic to cluster IPs.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) masquerade_all: bool,
     /// Minimum interval between updates of the rules.
-    #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = parse_duration)]
+    #[arg(long, visible_alias = "iptables-min-sync-period", value_name = "DURATION", default_value = "100ms", value_parser = parse_duration)]
     pub(crate) nftables_min_sync_period: Duration,
     /// Interval between full reconciliations of the rules.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    #[arg(long, visible_alias = "iptables-sync-period", value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) nftables_sync_period: Duration,
     /// Address of the /healthz endpoint.
     #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:10256")]
     pub(crate) healthz_bind_address: String,
-    /// Name the table kube-proxy-SUFFIX, for instances that share a network namespace.
+    /// Distinguishes proxies that share a network namespace; it determines the names of the table and the chains.
     #[arg(long, value_name = "SUFFIX", default_value = "")]
     pub(crate) table_suffix: String,
     /// Maximum age of a write whose trace a reaction still joins.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
-    /// Remove the rules and exit.
+    /// Remove the rules of both modes and exit.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) cleanup: bool,
     /// Fields of the configuration file that are not supported.
@@ -73,27 +73,29 @@ impl Args {
         &self.common
     }
 
-    /// Whether the flags make sense together, to be asked before anything is started.
+    /// Validates the flags.
     ///
     /// # Errors
-    /// What is wrong with which flag.
+    /// Names the invalid flag.
     pub fn check(&self) -> Result<(), Error> {
         self.options().map(drop)
     }
 
-    /// This node's name: as given, else the host's; in lower case.
+    /// This node's name in lower case: `--hostname-override`, else the host name.
     ///
     /// # Errors
-    /// When neither says one.
+    /// Neither is available.
     pub fn node_name(&self) -> Result<String, Error> {
         Ok(trireme_service::node_name(self.hostname_override.as_deref())?)
     }
 
+    pub(crate) fn mode(&self) -> Result<Mode, Error> {
+        Mode::from_str(&self.proxy_mode, false).map_err(|_| Error::Mode(self.proxy_mode.clone()))
+    }
+
     /// The options of the planner.
     pub(crate) fn options(&self) -> Result<Options, Error> {
-        if !matches!(self.proxy_mode.as_str(), "nftables" | "iptables") {
-            return Err(Error::Mode(self.proxy_mode.clone()));
-        }
+        let mode = self.mode()?;
         if self.nftables_masquerade_bit > 31 {
             let value = self.nftables_masquerade_bit.to_string();
             return Err(Error::Flag { flag: "nftables-masquerade-bit", value, reason: "must be 0 to 31".to_owned() });
@@ -103,8 +105,8 @@ impl Args {
             return Err(Error::Flag { flag: "table-suffix", value: self.table_suffix.clone(), reason });
         }
         let named = self.nodeport_addresses.iter().map(String::as_str).filter(|text| !text.is_empty());
-        let node_ports = match (named.collect::<Vec<_>>().as_slice(), self.proxy_mode.as_str()) {
-            (["primary"], _) | ([], "nftables") => NodePorts::Primary,
+        let node_ports = match (named.collect::<Vec<_>>().as_slice(), mode) {
+            (["primary"], _) | ([], Mode::Nftables) => NodePorts::Primary,
             ([] | ["all"], _) => NodePorts::Within(cidrs("nodeport-addresses", &["0.0.0.0/0".to_owned()])?),
             _ => NodePorts::Within(cidrs("nodeport-addresses", &self.nodeport_addresses)?),
         };

@@ -8,7 +8,7 @@ use crate::choice::Choice;
 use crate::view::{NodeView, Protocol, ServicePort};
 use crate::{Error, tool};
 
-/// An entry of the connection table: what the client sent, and who answers.
+/// A conntrack entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Flow {
     /// The client.
@@ -50,7 +50,7 @@ impl UdpServices {
         self.addresses.is_empty()
     }
 
-    /// Those of `flows` that lead to where no endpoint is, though there is one to lead to.
+    /// The flows that lead to no current endpoint, although their service port has one.
     #[must_use]
     pub fn stale(&self, flows: &[Flow]) -> Vec<Flow> {
         let stale = |flow: &&Flow| {
@@ -62,7 +62,7 @@ impl UdpServices {
     }
 }
 
-/// Removes what is stale; how many entries that were.
+/// Removes the stale entries and returns their number.
 ///
 /// # Errors
 /// When conntrack can't be run.
@@ -87,7 +87,7 @@ pub async fn clean(services: &UdpServices) -> Result<usize, Error> {
 }
 
 async fn run(args: &[&str]) -> Result<String, Error> {
-    let output = tool::run("conntrack", args, "", tool::LIMIT)
+    let output = tool::run("conntrack", args, "", tool::TIMEOUT)
         .await
         .map_err(|error| Error::Conntrack(format!("{error} (the package conntrack has it)")))?;
     if output.status.success() {

@@ -1,10 +1,10 @@
-//! What can go wrong here.
+//! The proxy's errors.
 
 /// An error of the proxy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The mode is not one that this proxy has.
-    #[error("--proxy-mode={0} is not available: this proxy programs nftables only, use --proxy-mode=nftables")]
+    #[error("--proxy-mode={0} is not available: use nftables or iptables")]
     Mode(String),
     /// A flag's value is malformed.
     #[error("--{flag}={value}: {reason}")]
@@ -30,10 +30,16 @@ pub enum Error {
     /// nft refused a script.
     #[error("nft failed: {0}")]
     Nft(String),
+    /// The iptables commands can't be run.
+    #[error("cannot run iptables: {0} (install the package iptables, and run as root or with CAP_NET_ADMIN)")]
+    NoIptables(std::io::Error),
+    /// iptables-save or iptables-restore failed.
+    #[error("iptables failed: {0}")]
+    Iptables(String),
     /// The conntrack command can't be run or failed.
     #[error("conntrack failed: {0}")]
     Conntrack(String),
-    /// The API server can't be reached the way the flags say.
+    /// The client configuration is invalid.
     #[error(transparent)]
     Client(#[from] trireme_client::Error),
     /// The harness failed.

@@ -1,34 +1,38 @@
-//! kube-proxy: Services on a node, as nftables rules.
+//! Replaces kube-proxy: implements Services on a node, as nftables or iptables rules.
 //!
-//! [`view`] turns Services and EndpointSlices into service ports with endpoints; [`plan`] turns those into the content of
-//! one table; [`ruleset`] turns two contents into the script that leads from one to the other. All three are pure. [`nft`]
-//! runs a script as one transaction and watches for changes by others; [`conntrack`] removes stale UDP entries.
+//! [`view`] turns Services and EndpointSlices into service ports with endpoints, and [`plan`] turns those into the rules of
+//! either [`Mode`]. Both are pure. [`sync`] applies the difference to the kernel's rules, and [`conntrack`] removes stale UDP
+//! entries.
 //!
-//! Actors: three informers (Services, EndpointSlices, this Node), and one task, the keeper ([`sync`]), which alone
-//! changes the table. It wakes on any event, waits until the last change is `--nftables-min-sync-period` ago, plans from
-//! what the informers hold, and applies the difference. Every `--nftables-sync-period` it compares the table with what it
-//! wrote; when someone else changed it, the whole table is written anew.
+//! One supervised actor owns the [`sync::Syncer`]. A scheduler runs it after each change, at most once per
+//! `--nftables-min-sync-period`, and has it compare the kernel's rules with its own every `--nftables-sync-period`.
 //!
 //! Invariants:
-//! - The table changes from one right state to the next in one transaction; established flows are untouched by it.
-//! - The rules stay when the process ends: Services go on without it. `--cleanup` removes them.
-//! - Nothing outside of the table `kube-proxy[-SUFFIX]` is changed, except stale UDP entries of our own Services.
+//! - Each table changes in one transaction, which does not affect established connections.
+//! - The rules stay when the process exits, so Services keep working. `--cleanup` removes them.
+//! - The proxy changes only its own table or chains, the jumps to those chains, and its Services' stale UDP entries.
 
+mod actor;
 mod choice;
 mod config;
 pub mod conntrack;
 mod entry;
 mod error;
 mod health_check;
+mod iptables;
+mod mode;
 pub mod nft;
 pub mod plan;
 pub mod ruleset;
 mod run;
+mod schedule;
 pub mod sync;
+mod tamper;
 mod tool;
 pub mod view;
 
 pub use config::Args;
 pub use entry::main;
 pub use error::Error;
+pub use mode::Mode;
 pub use run::run;

@@ -1,4 +1,4 @@
-//! The nft command: transactions, listings, and word of changes by others.
+//! The nft command: transactions, listings and change notifications.
 
 use std::process::Stdio;
 
@@ -45,22 +45,15 @@ pub(crate) async fn probe_numgen() -> Result<(), Error> {
 }
 
 async fn run(args: &[&str], input: &str) -> Result<String, Error> {
-    let output = tool::run("nft", args, input, tool::LIMIT).await.map_err(|error| match error.kind() {
+    let output = tool::run("nft", args, input, tool::TIMEOUT).await.map_err(|error| match error.kind() {
         std::io::ErrorKind::TimedOut => Error::Nft(error.to_string()),
         _ => Error::NoNft(error),
     })?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
-        Err(Error::Nft(shortened(&String::from_utf8_lossy(&output.stderr))))
+        Err(Error::Nft(tool::summary(&output.stderr)))
     }
-}
-
-/// nft repeats the offending line, which may be very long.
-fn shortened(text: &str) -> String {
-    let mut lines = text.lines().take(4).map(|line| line.chars().take(300).collect::<String>());
-    let first = lines.next().unwrap_or_else(|| "no reason given".to_owned());
-    lines.fold(first, |all, line| format!("{all} | {}", line.trim()))
 }
 
 fn without_dynamic_elements(listing: &str) -> String {
@@ -82,7 +75,7 @@ fn without_dynamic_elements(listing: &str) -> String {
     out
 }
 
-/// Tells of every transaction that touches our table, ours and others'.
+/// Reports every transaction that touches the table, including the proxy's own.
 #[derive(Debug)]
 pub struct Monitor {
     lines: tokio::io::Lines<BufReader<tokio::process::ChildStdout>>,
@@ -92,12 +85,12 @@ pub struct Monitor {
     table: String,
 }
 
-/// A transaction that the monitor saw, or the end of its sight.
+/// An event of the [`Monitor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
     /// A transaction touched our table.
     Transaction,
-    /// Some may have gone unseen.
+    /// The monitor has stopped, or has missed transactions.
     Lost,
 }
 

@@ -1,4 +1,4 @@
-//! The loop that keeps the table as it should be. One task, which alone knows what the table holds.
+//! Brings the kernel's rules in line with the Services.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,18 +13,17 @@ use trireme_client::wake::{Reacted, parent};
 use trireme_client::{ObjectKey, Store, Wakes};
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
-use crate::Error;
 use crate::conntrack::{self, UdpServices};
 use crate::health_check::{self, Checks};
-use crate::nft;
-use crate::plan::{Options, base, plan};
-use crate::ruleset::{Ruleset, rewrite, update};
+use crate::mode::Rules;
+use crate::plan::{Options, route};
 use crate::view::{NodeView, service_ports};
+use crate::{Error, Mode};
 
-/// The longest pause after a failure.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MIN_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// What the rules are made from.
+/// The objects that determine the rules.
 #[derive(Clone, Debug)]
 pub struct World {
     /// All Services.
@@ -45,7 +44,7 @@ impl World {
     }
 }
 
-/// When the rules were last right, for the health page.
+/// Whether the rules are current, for the health endpoints.
 #[derive(Clone, Debug, Default)]
 pub struct Progress(Arc<Mutex<Times>>);
 
@@ -56,7 +55,7 @@ struct Times {
 }
 
 impl Progress {
-    /// A change waits for the rules to follow.
+    /// Records a change that the rules do not reflect yet.
     pub(crate) fn queued(&self) {
         self.0.lock().waiting_since.get_or_insert_with(Instant::now);
     }
@@ -79,115 +78,118 @@ impl Progress {
     }
 }
 
-/// The table's keeper.
+/// The only writer of the rules.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct Syncer {
+    mode: Mode,
     options: Options,
-    base: Vec<String>,
     world: World,
-    window: Duration,
+    trace_window: Duration,
     progress: Progress,
-    /// What the table holds, as far as we know; none: unknown, so it is rewritten.
-    present: Option<Ruleset>,
-    /// What the kernel listed after our last change; none: it could not be listed.
+    /// The rules in the kernel. `None` if unknown, which makes the next sync write them all.
+    present: Option<Rules>,
+    /// The kernel's listing after the last change; `None` if that failed.
     listed: Option<String>,
+    /// An earlier run may have used the other mode.
+    other_mode_removed: bool,
     udp: UdpServices,
     health_checks: watch::Sender<Checks>,
     reacted: Reacted,
-    pause: Duration,
+    backoff: Duration,
 }
 
-impl Keeper {
-    /// A keeper that knows nothing of the table yet.
+/// The released name of [`Syncer`].
+pub type Keeper = Syncer;
+
+impl Syncer {
+    /// A syncer in nftables mode, whose first sync replaces whatever rules it finds.
     #[must_use]
-    pub fn new(options: Options, world: World, window: Duration, progress: Progress) -> Self {
+    pub fn new(options: Options, world: World, trace_window: Duration, progress: Progress) -> Self {
         Self {
-            base: base(&options),
+            mode: Mode::default(),
             options,
             world,
-            window,
+            trace_window,
             progress,
             present: None,
             listed: None,
+            other_mode_removed: false,
             udp: UdpServices::default(),
             health_checks: watch::Sender::default(),
             reacted: Reacted::default(),
-            pause: Duration::ZERO,
+            backoff: Duration::ZERO,
         }
     }
 
-    /// The same keeper, looking at another world: for tests, whose stores do not change by themselves.
+    /// Sets the proxy mode.
+    #[must_use]
+    pub fn with_mode(self, mode: Mode) -> Self {
+        Self { mode, present: None, other_mode_removed: false, ..self }
+    }
+
+    /// Replaces the stores. For tests, whose stores are immutable.
     #[must_use]
     pub fn seeing(self, world: World) -> Self {
         Self { world, ..self }
     }
 
-    /// The health check node ports. They change only after the rules have.
-    pub(crate) fn health_checks(&self) -> watch::Receiver<Checks> {
-        self.health_checks.subscribe()
+    /// Publishes the health check node ports there, each time after the rules have changed.
+    pub(crate) fn with_health_checks(self, health_checks: watch::Sender<Checks>) -> Self {
+        Self { health_checks, ..self }
     }
 
-    /// Forgets what the table holds: someone else changed it.
+    /// Makes the next sync write all rules, because another program has changed them.
     pub fn distrust(&mut self) {
         self.present = None;
     }
 
-    /// Makes the table what it should be. Returns how many transactions that took: none if it was so already.
+    /// Brings the rules up to date, and returns the number of transactions: 0 if they were current.
     ///
     /// # Errors
-    /// When nft fails; the table is then as before.
+    /// The kernel rejected the rules, or the mode's tools cannot be run.
     pub async fn sync(&mut self, wakes: &Wakes) -> Result<usize, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let node = self.world.node();
         let services = self.world.services.list();
         let ports = service_ports(&services, &self.world.slices.list(), &node);
-        let wanted = plan(&ports, &node, &self.options);
-        let script = match &self.present {
-            Some(present) => update(&self.options.table, present, &wanted),
-            None => rewrite(&self.options.table, &self.base, &wanted),
-        };
-        let mut transactions = 0;
+        let wanted = self.mode.render(&route(&ports, &node, &self.options), &self.options);
+        // Stays unknown if this sync fails.
+        let present = self.present.take();
+        let script = wanted.script(present.as_ref(), &self.options).await?;
         if !script.is_empty() {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
-            let (parent, links) = parent(wakes, &self.reacted, now, self.window);
-            let sync = span("sync rules").kind(Kind::Consumer).parent(parent).links(&links).start();
-            sync.attribute("trireme.service_ports", i64::try_from(ports.len()).unwrap_or(i64::MAX));
-            transactions = 1;
-            if let Err(error) = transact(&script, self.present.is_none()).instrument(sync.clone()).await {
-                sync.fail(error.to_string());
-                metrics::counter!("kubeproxy_sync_proxy_rules_nftables_sync_failures_total").increment(1);
-                self.present = None;
+            let span = self.span(wakes);
+            span.attribute("trireme.service_ports", i64::try_from(ports.len()).unwrap_or(i64::MAX));
+            if let Err(error) = self.mode.apply(&script, present.is_none()).instrument(span.clone()).await {
+                span.fail(error.to_string());
                 return Err(error);
             }
-            self.present = Some(wanted);
             self.reacted.note(wakes);
-            metrics::histogram!("kubeproxy_sync_proxy_rules_duration_seconds").record(begun.elapsed().as_secs_f64());
-            sync.in_scope(|| {
-                tracing::info!(service_ports = ports.len(), bytes = script.len(), took = ?begun.elapsed(), "rules changed");
+            metrics::histogram!("kubeproxy_sync_proxy_rules_duration_seconds").record(started.elapsed().as_secs_f64());
+            span.in_scope(|| {
+                tracing::info!(service_ports = ports.len(), bytes = script.len(), took = ?started.elapsed(), "rules changed");
             });
         }
+        self.present = Some(wanted);
+        self.remove_other_mode().await;
         self.health_checks.send_replace(health_check::plan(&services, &ports, &node, &self.options.node_ports));
         self.clean_connections(UdpServices::new(&ports, &node)).await;
         self.progress.done();
-        self.pause = Duration::ZERO;
-        if transactions > 0 {
-            // Listed at once, so that what others change from now on is noticed.
-            self.listed = nft::listing(&self.options.table).await.ok();
+        self.backoff = Duration::ZERO;
+        if script.is_empty() {
+            return Ok(0);
         }
-        Ok(transactions)
+        // Listed at once, so that any later change is noticed.
+        self.listed = self.mode.listing(&self.options).await.ok();
+        Ok(1)
     }
 
-    /// Compares the table with what it was after our last change; `false` if someone else changed it.
+    /// Whether the kernel still has the rules that it had after the last change.
     pub async fn verify(&mut self) -> bool {
-        match (nft::listing(&self.options.table).await, &self.listed) {
-            (Ok(now), Some(then)) if now != *then => false,
-            (Ok(now), _) => {
-                self.listed = Some(now);
-                true
-            }
-            (Err(error), _) => {
-                tracing::debug!(%error, "failed to list the table");
+        self.remove_other_mode().await;
+        match self.mode.listing(&self.options).await {
+            Ok(listing) => *self.listed.get_or_insert_with(|| listing.clone()) == listing,
+            Err(error) => {
+                tracing::debug!(%error, "failed to list the rules");
                 false
             }
         }
@@ -195,8 +197,29 @@ impl Keeper {
 
     /// How long to wait after one more failure.
     pub fn next_pause(&mut self) -> Duration {
-        self.pause = (self.pause * 2).clamp(Duration::from_millis(500), LONGEST_PAUSE);
-        self.pause
+        self.backoff = next_backoff(self.backoff);
+        self.backoff
+    }
+
+    fn span(&self, wakes: &Wakes) -> tracing::Span {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
+        let (parent, links) = parent(wakes, &self.reacted, now, self.trace_window);
+        span("sync rules").kind(Kind::Consumer).parent(parent).links(&links).start()
+    }
+
+    /// Runs after this mode's rules are in place, so that Services keep working during a switch.
+    async fn remove_other_mode(&mut self) {
+        if self.other_mode_removed {
+            return;
+        }
+        let other = self.mode.other();
+        match other.remove_rules(&self.options).await {
+            Ok(()) => self.other_mode_removed = true,
+            Err(error) => {
+                tracing::warn!(%error, "failed to remove the rules of {other} mode; retrying at the next sync")
+            }
+        }
     }
 
     async fn clean_connections(&mut self, udp: UdpServices) {
@@ -206,20 +229,14 @@ impl Keeper {
         match conntrack::clean(&udp).await {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "removed stale UDP conntrack entries"),
-            // Packets of old flows go astray until the entries end by themselves; new ones are right.
+            // Only old flows are misdirected, until their entries expire.
             Err(error) => tracing::warn!(%error, "failed to clean up conntrack entries"),
         }
         self.udp = udp;
     }
 }
 
-async fn transact(script: &str, whole: bool) -> Result<(), Error> {
-    let transaction = span("nft transaction").kind(Kind::Client).start();
-    transaction.attribute("trireme.script_bytes", i64::try_from(script.len()).unwrap_or(i64::MAX));
-    transaction.attribute("trireme.whole_table", whole);
-    let result = nft::transaction(script).instrument(transaction.clone()).await;
-    if let Err(error) = &result {
-        transaction.fail(error.to_string());
-    }
-    result
+/// The delay after a failure, given that after the previous one.
+pub(crate) fn next_backoff(previous: Duration) -> Duration {
+    (previous * 2).clamp(MIN_BACKOFF, MAX_BACKOFF)
 }

@@ -1,4 +1,4 @@
-//! Running a program of the system: its input is written while its output is read, and all of it has one time limit.
+//! Runs an external program, writing its input while reading its output, under one timeout.
 
 use std::io::{Error, ErrorKind};
 use std::process::{Output, Stdio};
@@ -8,7 +8,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 /// How long a program may take; the largest tables load in a few seconds.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a program to its end. One that takes longer than `limit` is killed.
 ///
@@ -25,14 +25,21 @@ pub(crate) async fn run(program: &str, args: &[&str], input: &str, limit: Durati
     let stdin = child.stdin.take();
     let write = async move {
         if let Some(mut stdin) = stdin {
-            // One that fails early closes the pipe; what it says then is in its output.
+            // A program that fails early closes the pipe, and its output has the reason.
             let _ = stdin.write_all(input.as_bytes()).await;
         }
     };
     let both = async { tokio::join!(write, child.wait_with_output()).1 };
     tokio::time::timeout(limit, both)
         .await
-        .map_err(|_| Error::new(ErrorKind::TimedOut, format!("{program}: no answer within {limit:?}")))?
+        .map_err(|_| Error::new(ErrorKind::TimedOut, format!("{program}: timed out after {limit:?}")))?
+}
+
+/// The start of a program's error output, on one line. nft repeats the offending rule, which can be very long.
+pub(crate) fn summary(stderr: &[u8]) -> String {
+    let text = String::from_utf8_lossy(stderr);
+    let lines: Vec<String> = text.lines().take(4).map(|line| line.trim().chars().take(300).collect()).collect();
+    if lines.is_empty() { "no reason given".to_owned() } else { lines.join(" | ") }
 }
 
 #[cfg(test)]
@@ -42,7 +49,7 @@ mod tests {
     #[tokio::test]
     async fn more_than_a_pipe_holds_goes_in_and_out_at_once() {
         let input = "x".repeat(1 << 20);
-        let output = run("cat", &[], &input, LIMIT).await.unwrap();
+        let output = run("cat", &[], &input, TIMEOUT).await.unwrap();
         assert_eq!(output.stdout.len(), input.len());
     }
 
@@ -51,6 +58,6 @@ mod tests {
         let input = "x".repeat(1 << 20);
         let error = run("sleep", &["1000"], &input, Duration::from_millis(100)).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
-        assert!(error.to_string().contains("sleep: no answer"), "{error}");
+        assert!(error.to_string().contains("sleep: timed out"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Upstream's configuration file, a KubeProxyConfiguration: what there is something to do with.
+//! The supported fields of a KubeProxyConfiguration.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -61,8 +61,8 @@ struct Rules {
 }
 
 impl Args {
-    /// With what the file of `--config` says, if it is a KubeProxyConfiguration. As upstream has it the file counts then and
-    /// not the flags, but for `--hostname-override`.
+    /// Applies the file of `--config`, if it is a KubeProxyConfiguration. As in kube-proxy, it overrides all flags except
+    /// `--hostname-override`.
     ///
     /// # Errors
     /// The file can't be read, or is something else.
@@ -232,6 +232,7 @@ winkernel:
         assert_eq!(args.node_name().unwrap(), "node1");
         assert_eq!(args.client.kubeconfig.as_deref(), Some(Path::new("/var/lib/kube-proxy/kubeconfig.conf")));
         assert_eq!(args.healthz_bind_address, "0.0.0.0:10256");
+        assert_eq!(args.mode().unwrap(), crate::Mode::Iptables);
         let options = args.options().unwrap();
         assert_eq!((options.cluster_cidrs.len(), options.masquerade_mark), (1, 0x4000));
         let NodePorts::Within(ranges) = options.node_ports else {

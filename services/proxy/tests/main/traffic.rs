@@ -1,15 +1,17 @@
-//! Real traffic through real rules.
+//! Real traffic through real rules, in both proxy modes.
 
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use trireme_client::{Store, Wakes};
+use trireme_proxy::Mode;
 use trireme_proxy::nft::{self, Monitor, Seen};
-use trireme_proxy::sync::{Keeper, Progress, World};
+use trireme_proxy::sync::{Progress, Syncer, World};
 use trireme_testkit::netns::{Namespace, ask};
 use trireme_testkit::poll::{self, PATIENCE};
 
@@ -17,6 +19,26 @@ use crate::machine::{GATEWAY, Machine, NEIGHBOUR, NODE, WITNESS, pod_ip, serve_t
 use crate::objects::{State, options};
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 5);
+
+/// Declares a test for each mode.
+macro_rules! in_both_modes {
+    ($($test:ident),* $(,)?) => {
+        mod nftables {
+            $(#[test] fn $test() { super::$test(super::Mode::Nftables); })*
+        }
+        mod iptables {
+            $(#[test] fn $test() { super::$test(super::Mode::Iptables); })*
+        }
+    };
+}
+
+in_both_modes!(
+    a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone,
+    node_ports_and_the_clients_address,
+    a_client_stays_with_its_endpoint,
+    udp_follows_the_endpoints,
+    a_load_balancer_serves_only_its_source_ranges,
+);
 
 /// A Service `web` at 10.96.0.5:80 (node port 30080), with more of its spec.
 fn state(spec: &str, protocol: &str, endpoints: &[u8]) -> State {
@@ -42,20 +64,21 @@ fn state_of(spec: &str, protocol: &str, endpoints: &str) -> State {
     serde_saphyr::from_str(&text).unwrap()
 }
 
-/// A keeper that lives in the node's namespace.
+/// A syncer that lives in the node's namespace.
 struct Proxy {
     node: Arc<Namespace>,
-    keeper: Option<Keeper>,
+    mode: Mode,
+    syncer: Option<Syncer>,
 }
 
 impl Proxy {
-    fn new(machine: &Machine) -> Self {
-        Self { node: Arc::clone(&machine.node), keeper: None }
+    fn new(machine: &Machine, mode: Mode) -> Self {
+        Self { node: Arc::clone(&machine.node), mode, syncer: None }
     }
 
-    /// The world as a keeper that starts now sees it.
+    /// The world as a syncer that starts now sees it.
     fn restart(&mut self, state: &State) -> usize {
-        self.keeper = None;
+        self.syncer = None;
         self.sync(state)
     }
 
@@ -67,26 +90,27 @@ impl Proxy {
             nodes: Store::of(Vec::new(), state.node.clone()),
             node_name: "node-1".to_owned(),
         };
-        let keeper = self.keeper.take();
-        let (keeper, transactions) = self.node.block_on(move || async move {
-            let mut keeper = match keeper {
-                Some(keeper) => keeper.seeing(world),
-                None => Keeper::new(options("kube-proxy-test"), world, Duration::from_secs(600), Progress::default()),
+        let (syncer, mode) = (self.syncer.take(), self.mode);
+        let (syncer, transactions) = self.node.block_on(move || async move {
+            let mut syncer = match syncer {
+                Some(syncer) => syncer.seeing(world),
+                None => Syncer::new(options("kube-proxy-test"), world, Duration::from_secs(600), Progress::default())
+                    .with_mode(mode),
             };
-            let transactions = keeper.sync(&Wakes::default()).await.unwrap();
-            (keeper, transactions)
+            let transactions = syncer.sync(&Wakes::default()).await.unwrap();
+            (syncer, transactions)
         });
-        self.keeper = Some(keeper);
+        self.syncer = Some(syncer);
         transactions
     }
 
     fn verify(&mut self) -> bool {
-        let mut keeper = self.keeper.take().unwrap();
-        let (keeper, right) = self.node.block_on(move || async move {
-            let right = keeper.verify().await;
-            (keeper, right)
+        let mut syncer = self.syncer.take().unwrap();
+        let (syncer, right) = self.node.block_on(move || async move {
+            let right = syncer.verify().await;
+            (syncer, right)
         });
-        self.keeper = Some(keeper);
+        self.syncer = Some(syncer);
         right
     }
 }
@@ -114,11 +138,10 @@ fn answers(client: &Namespace, address: Ipv4Addr, port: u16, times: usize) -> Ve
     names
 }
 
-#[test]
-fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone() {
+fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone(mode: Mode) {
     let machine = Machine::new(3);
     let [first, second, client] = &machine.pods[..] else { panic!("three pods") };
-    let mut proxy = Proxy::new(&machine);
+    let mut proxy = Proxy::new(&machine, mode);
     serve_tcp(first, 8080, "first");
     serve_tcp(second, 8080, "second");
 
@@ -174,11 +197,10 @@ fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone() {
     assert!(unserved(client));
 }
 
-#[test]
-fn node_ports_and_the_clients_address() {
+fn node_ports_and_the_clients_address(mode: Mode) {
     let machine = Machine::new(2);
     let [server, client] = &machine.pods[..] else { panic!("two pods") };
-    let mut proxy = Proxy::new(&machine);
+    let mut proxy = Proxy::new(&machine, mode);
     serve_tcp(server, 8080, "server");
 
     proxy.sync(&state(", type: NodePort", "TCP", &[0]));
@@ -206,11 +228,10 @@ fn node_ports_and_the_clients_address() {
     assert!(refused(machine.neighbour.ask(NODE, 30080)), "no endpoint anywhere");
 }
 
-#[test]
-fn a_client_stays_with_its_endpoint() {
+fn a_client_stays_with_its_endpoint(mode: Mode) {
     let machine = Machine::new(3);
     let [first, second, client] = &machine.pods[..] else { panic!("three pods") };
-    let mut proxy = Proxy::new(&machine);
+    let mut proxy = Proxy::new(&machine, mode);
     serve_tcp(first, 8080, "first");
     serve_tcp(second, 8080, "second");
     let spec = ", sessionAffinity: ClientIP";
@@ -226,11 +247,10 @@ fn a_client_stays_with_its_endpoint() {
     assert_eq!(answers(client, SERVICE, 80, 5), [name]);
 }
 
-#[test]
-fn udp_follows_the_endpoints() {
+fn udp_follows_the_endpoints(mode: Mode) {
     let machine = Machine::new(3);
     let [first, second, client] = &machine.pods[..] else { panic!("three pods") };
-    let mut proxy = Proxy::new(&machine);
+    let mut proxy = Proxy::new(&machine, mode);
     serve_udp(first, 8080, "first");
     serve_udp(second, 8080, "second");
     let socket = udp(client, SERVICE, 80);
@@ -248,11 +268,68 @@ fn udp_follows_the_endpoints() {
     assert_eq!(answer().unwrap(), "second");
 }
 
+fn a_load_balancer_serves_only_its_source_ranges(mode: Mode) {
+    const BALANCER: Ipv4Addr = Ipv4Addr::new(10, 96, 200, 1);
+    let machine = Machine::new(2);
+    let [server, client] = &machine.pods[..] else { panic!("two pods") };
+    serve_tcp(server, 8080, "server");
+    let mut state = state(&format!(", type: LoadBalancer, loadBalancerSourceRanges: [{NEIGHBOUR}/32]"), "TCP", &[0]);
+    let status = format!("{{loadBalancer: {{ingress: [{{ip: {BALANCER}}}]}}}}");
+    state.services[0].status = Some(serde_saphyr::from_str(&status).unwrap());
+    Proxy::new(&machine, mode).sync(&state);
+
+    assert_eq!(answers(&machine.neighbour, BALANCER, 80, 3), ["server"]);
+    assert!(dropped(client, BALANCER, 80, GATEWAY));
+    assert_eq!(answers(client, SERVICE, 80, 3), ["server"], "the cluster IP is not restricted");
+}
+
+/// Runs a command on the node and returns its output.
+fn run(machine: &Machine, command: String) -> String {
+    let output = machine.node.run(move || Command::new("sh").args(["-ec", &command]).output().unwrap());
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn switching_modes_removes_the_other_modes_rules() {
+    let machine = Machine::new(2);
+    let [server, client] = &machine.pods[..] else { panic!("two pods") };
+    serve_tcp(server, 8080, "server");
+    run(&machine, "iptables -t nat -N OTHER; iptables -t nat -A OUTPUT -j OTHER".to_owned());
+    for mode in [Mode::Nftables, Mode::Iptables, Mode::Iptables, Mode::Nftables] {
+        Proxy::new(&machine, mode).sync(&state("", "TCP", &[0]));
+        assert_eq!(answers(client, SERVICE, 80, 3), ["server"]);
+        let rules = run(&machine, "nft list tables; iptables-save".to_owned());
+        assert_eq!(rules.contains("kube-proxy-test"), mode == Mode::Nftables, "{rules}");
+        assert_eq!(rules.contains("TRI-"), mode == Mode::Iptables, "{rules}");
+        assert!(rules.matches("-A PREROUTING").count() <= 1, "a restart must not repeat the jumps: {rules}");
+        assert!(rules.contains("-A OUTPUT -j OTHER"), "{rules}");
+    }
+}
+
+#[test]
+fn flushed_iptables_chains_are_detected_and_restored() {
+    let machine = Machine::new(2);
+    let [server, client] = &machine.pods[..] else { panic!("two pods") };
+    serve_tcp(server, 8080, "server");
+    let mut proxy = Proxy::new(&machine, Mode::Iptables);
+    let wanted = state("", "TCP", &[0]);
+    proxy.sync(&wanted);
+    for tampering in ["-F PREROUTING", "-F"] {
+        assert_eq!(answers(client, SERVICE, 80, 3), ["server"]);
+        assert!(proxy.verify(), "traffic is not drift");
+        run(&machine, format!("iptables -t nat {tampering}"));
+        assert!(!proxy.verify(), "{tampering}");
+        proxy.restart(&wanted);
+    }
+    assert_eq!(answers(client, SERVICE, 80, 3), ["server"]);
+}
+
 #[test]
 fn changes_by_others_are_seen_and_undone() {
     let machine = Machine::new(2);
     let [server, client] = &machine.pods[..] else { panic!("two pods") };
-    let mut proxy = Proxy::new(&machine);
+    let mut proxy = Proxy::new(&machine, Mode::Nftables);
     serve_tcp(server, 8080, "server");
     let wanted = state("", "TCP", &[0]);
     proxy.sync(&wanted);

@@ -1,0 +1,119 @@
+//! The proxy modes, and each one's way of changing the kernel's rules.
+
+use std::fmt;
+
+use tracing::Instrument as _;
+use trireme_telemetry::{Kind, SpanExt as _, span};
+
+use crate::plan::iptables::{Tables, prefix};
+use crate::plan::{self, Options, Routing};
+use crate::ruleset::{self, Ruleset};
+use crate::{Error, iptables, nft};
+
+/// The kernel interface that implements Services.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Mode {
+    /// One nftables table.
+    #[default]
+    Nftables,
+    /// Chains in iptables' nat and filter tables.
+    Iptables,
+}
+
+/// The rules of one mode.
+#[derive(Debug)]
+pub(crate) enum Rules {
+    Nftables(Ruleset),
+    Iptables(Tables),
+}
+
+impl Mode {
+    pub(crate) fn other(self) -> Self {
+        match self {
+            Self::Nftables => Self::Iptables,
+            Self::Iptables => Self::Nftables,
+        }
+    }
+
+    /// Checks that the mode's tools are installed and permitted to read the rules.
+    pub(crate) async fn probe(self, options: &Options) -> Result<(), Error> {
+        match self {
+            Self::Nftables => nft::probe().await,
+            Self::Iptables => iptables::read(&prefix(options)).await.map(drop),
+        }
+    }
+
+    pub(crate) fn render(self, routing: &Routing, options: &Options) -> Rules {
+        match self {
+            Self::Nftables => Rules::Nftables(plan::nftables::render(routing, options)),
+            Self::Iptables => Rules::Iptables(plan::iptables::render(routing, options)),
+        }
+    }
+
+    /// Runs a script from [`Rules::script`].
+    pub(crate) async fn apply(self, script: &str, is_rewrite: bool) -> Result<(), Error> {
+        let (name, failures) = match self {
+            Self::Nftables => ("nft transaction", "kubeproxy_sync_proxy_rules_nftables_sync_failures_total"),
+            Self::Iptables => ("iptables-restore", "kubeproxy_sync_proxy_rules_iptables_restore_failures_total"),
+        };
+        let span = span(name).kind(Kind::Client).start();
+        span.attribute("trireme.script_bytes", i64::try_from(script.len()).unwrap_or(i64::MAX));
+        span.attribute("trireme.whole_table", is_rewrite);
+        let result = match self {
+            Self::Nftables => nft::transaction(script).instrument(span.clone()).await,
+            Self::Iptables => iptables::restore(script).instrument(span.clone()).await,
+        };
+        if let Err(error) = &result {
+            span.fail(error.to_string());
+            metrics::counter!(failures).increment(1);
+        }
+        result
+    }
+
+    /// The kernel's rules as text that changes only when the rules do.
+    pub(crate) async fn listing(self, options: &Options) -> Result<String, Error> {
+        match self {
+            Self::Nftables => nft::listing(&options.table).await,
+            Self::Iptables => Ok(iptables::update(&plan::iptables::empty(), &iptables::read(&prefix(options)).await?)),
+        }
+    }
+
+    /// Removes this mode's rules. A host on which the mode does not work has none.
+    pub(crate) async fn remove_rules(self, options: &Options) -> Result<(), Error> {
+        if self.probe(options).await.is_err() {
+            return Ok(());
+        }
+        let table = &options.table;
+        match self {
+            Self::Nftables => nft::transaction(&format!("add table ip {table}\ndelete table ip {table}\n")).await,
+            Self::Iptables => remove_chains(options).await,
+        }
+    }
+}
+
+async fn remove_chains(options: &Options) -> Result<(), Error> {
+    let script = iptables::update(&iptables::read(&prefix(options)).await?, &plan::iptables::empty());
+    if script.is_empty() { Ok(()) } else { iptables::restore(&script).await }
+}
+
+impl Rules {
+    /// The script that leads from `present` to these rules; empty if they are equal. Without `present`, it replaces
+    /// whatever the kernel has.
+    pub(crate) async fn script(&self, present: Option<&Self>, options: &Options) -> Result<String, Error> {
+        Ok(match (self, present) {
+            (Self::Nftables(wanted), Some(Self::Nftables(present))) => ruleset::update(&options.table, present, wanted),
+            (Self::Nftables(wanted), _) => ruleset::rewrite(&options.table, &plan::base(options), wanted),
+            (Self::Iptables(wanted), Some(Self::Iptables(present))) => iptables::update(present, wanted),
+            (Self::Iptables(wanted), _) => iptables::update(&iptables::read(&prefix(options)).await?, wanted),
+        })
+    }
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Nftables => "nftables",
+            Self::Iptables => "iptables",
+        })
+    }
+}

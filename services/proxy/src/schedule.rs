@@ -1,0 +1,147 @@
+//! Decides when the sync actor runs: after a change, after a failure, and periodically.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, MissedTickBehavior};
+use trireme_client::{Subscription, Synced, Wakes};
+use trireme_service::actor::Address;
+
+use crate::actor::{SyncActor, SyncRules, Verify};
+use crate::sync::{Progress, next_backoff};
+use crate::tamper::TamperWatch;
+
+/// Keeps the proxy from fighting at full speed with a program that keeps changing the rules.
+const MIN_REPAIR_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The informers' events.
+pub(crate) struct Events {
+    pub(crate) services: Subscription<Service>,
+    pub(crate) slices: Subscription<EndpointSlice>,
+    pub(crate) nodes: Subscription<Node>,
+}
+
+impl Events {
+    /// Waits for an event, and returns the causes of all that have arrived. `None` when the informers have stopped.
+    async fn next(&mut self) -> Option<Wakes> {
+        let mut wakes = tokio::select! {
+            event = self.services.recv() => Wakes::from(event?.cause),
+            event = self.slices.recv() => Wakes::from(event?.cause),
+            // The Node's addresses serve the node ports, but its heartbeats are not the cause of a sync.
+            event = self.nodes.recv() => { event?; Wakes::default() }
+        };
+        wakes.merge(self.drain().unwrap_or_default());
+        Some(wakes)
+    }
+
+    /// The causes of the events that have arrived; `None` if there are none.
+    fn drain(&mut self) -> Option<Wakes> {
+        let mut wakes = None;
+        while let Ok(event) = self.services.try_recv() {
+            wakes.get_or_insert_with(Wakes::default).merge(Wakes::from(event.cause));
+        }
+        while let Ok(event) = self.slices.try_recv() {
+            wakes.get_or_insert_with(Wakes::default).merge(Wakes::from(event.cause));
+        }
+        while self.nodes.try_recv().is_ok() {
+            wakes.get_or_insert_with(Wakes::default);
+        }
+        wakes
+    }
+}
+
+pub(crate) struct Scheduler {
+    pub(crate) actor: Address<SyncActor>,
+    pub(crate) events: Events,
+    pub(crate) tamper: TamperWatch,
+    /// Each is answered once the rules reflect all events that arrived before it.
+    pub(crate) barriers: mpsc::Receiver<oneshot::Sender<()>>,
+    pub(crate) lease: Synced,
+    pub(crate) progress: Progress,
+    pub(crate) min_sync_period: Duration,
+    pub(crate) sync_period: Duration,
+}
+
+/// A sync that has not succeeded yet.
+struct Pending {
+    due: Instant,
+    wakes: Wakes,
+    rewrite: bool,
+    backoff: Duration,
+}
+
+impl Scheduler {
+    /// Runs until the informers stop.
+    pub(crate) async fn run(mut self) {
+        let mut verify = tokio::time::interval(self.sync_period);
+        verify.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        verify.reset();
+        let mut last_sync = Instant::now();
+        let mut pending = None;
+        let mut barriers: Vec<oneshot::Sender<()>> = Vec::new();
+        self.queue(&mut pending, Instant::now());
+        loop {
+            if pending.is_none() {
+                for barrier in barriers.drain(..) {
+                    // The requester may have stopped waiting.
+                    let _ = barrier.send(());
+                }
+            }
+            let due = pending.as_ref().map(|pending| pending.due);
+            tokio::select! {
+                wakes = self.events.next() => {
+                    let Some(wakes) = wakes else { return };
+                    self.queue(&mut pending, last_sync + self.min_sync_period).wakes.merge(wakes);
+                }
+                Some(barrier) = self.barriers.recv() => {
+                    barriers.retain(|barrier| !barrier.is_closed());
+                    barriers.push(barrier);
+                    if let Some(wakes) = self.events.drain() {
+                        self.queue(&mut pending, last_sync + self.min_sync_period).wakes.merge(wakes);
+                    }
+                }
+                () = tokio::time::sleep_until(due.unwrap_or(last_sync)), if due.is_some() => {
+                    pending = self.sync(pending).await;
+                    last_sync = Instant::now();
+                }
+                () = self.tamper.foreign_change() => {
+                    tracing::warn!("another program changed the rules; rewriting them");
+                    metrics::counter!("trireme_proxy_foreign_changes_total").increment(1);
+                    self.queue(&mut pending, last_sync + self.min_sync_period.max(MIN_REPAIR_INTERVAL)).rewrite = true;
+                }
+                _ = verify.tick(), if due.is_none() => if self.actor.send(Verify).await != Ok(true) {
+                    tracing::warn!("the rules have drifted; rewriting them");
+                    self.queue(&mut pending, Instant::now()).rewrite = true;
+                },
+            }
+        }
+    }
+
+    /// Schedules a sync for `due`, unless one is scheduled already.
+    fn queue<'a>(&self, pending: &'a mut Option<Pending>, due: Instant) -> &'a mut Pending {
+        self.progress.queued();
+        pending.get_or_insert_with(|| Pending { due, wakes: Wakes::default(), rewrite: false, backoff: Duration::ZERO })
+    }
+
+    /// Runs the pending sync, and returns its retry if it failed.
+    async fn sync(&mut self, pending: Option<Pending>) -> Option<Pending> {
+        let pending = pending?;
+        let result = self.actor.send(SyncRules { wakes: pending.wakes.clone(), rewrite: pending.rewrite }).await;
+        match result.map_err(anyhow::Error::from).and_then(|result| Ok(result?)) {
+            Ok(transactions) => {
+                self.tamper.expect(transactions);
+                if transactions > 0 {
+                    self.lease.changed();
+                }
+                None
+            }
+            Err(error) => {
+                let backoff = next_backoff(pending.backoff);
+                tracing::error!(%error, ?backoff, "failed to write rules");
+                Some(Pending { due: Instant::now() + backoff, backoff, ..pending })
+            }
+        }
+    }
+}
