@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context as _, ensure};
 
-use super::{Engine, Network, images};
+use super::{Engine, build_engine, images};
 use crate::{
     paths,
     run::{command, output, run as execute},
@@ -16,7 +16,7 @@ const IMAGE: &str = "trireme.test/compiled-node:1";
 /// Builds the node image from source and runs each binary that was compiled for it.
 pub(crate) fn run() -> anyhow::Result<()> {
     setup::docker()?;
-    let engine = Engine::start(Network::Machine)?;
+    let engine = build_engine()?;
     let docker = || engine.docker();
     images::base(&docker)?;
     toolchain(&engine, "golang", &output(command("go").args(["env", "GOROOT"]))?)?;

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// How long it may take to serve, and to end: it ends its containers first.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The bit of CAP_SYS_RESOURCE in a set of capabilities.
 const SYS_RESOURCE: u64 = 1 << 24;
 
@@ -76,7 +76,7 @@ impl Engine {
             .stderr(log);
         let process = command.spawn().with_context(|| format!("cannot run {command:?}"))?;
         let mut engine = Self { process, folder, network };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !engine.docker().arg("version").output().is_ok_and(|answer| answer.status.success()) {
             if engine.process.try_wait()?.is_some() || Instant::now() >= deadline {
                 let log = fs::read_to_string(engine.folder.path().join("log")).unwrap_or_default();
@@ -136,7 +136,7 @@ impl Drop for Engine {
     fn drop(&mut self) {
         let asked = Command::new("kill").arg(self.first()).status();
         let deadline =
-            Instant::now() + if asked.is_ok_and(|asked| asked.success()) { PATIENCE } else { Duration::ZERO };
+            Instant::now() + if asked.is_ok_and(|asked| asked.success()) { TIMEOUT } else { Duration::ZERO };
         while matches!(self.process.try_wait(), Ok(None)) {
             if Instant::now() >= deadline {
                 // Nothing better can be done with a failure here.

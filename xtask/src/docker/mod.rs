@@ -28,10 +28,15 @@ pub(crate) fn user_images() -> anyhow::Result<()> {
 
 /// An engine that has the images and runs nothing. What they are made of has been built.
 pub(crate) fn with_images() -> anyhow::Result<Engine> {
-    // First, since what an earlier run that was killed left starts again with any engine.
-    Engine::start(Network::Own)?.clear()?;
-    images::make(&Engine::start(Network::Machine)?)?;
+    images::make(&build_engine()?)?;
     Engine::start(Network::Own)
+}
+
+/// An engine on the machine's network, for building images.
+fn build_engine() -> anyhow::Result<Engine> {
+    // An earlier run's containers restart with the engine, so they are removed where they have no route out.
+    Engine::start(Network::Own)?.clear()?;
+    Engine::start(Network::Machine)
 }
 
 /// Installs and builds what the images are made of.
