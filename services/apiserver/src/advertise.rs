@@ -1,4 +1,4 @@
-//! The address under which the other members of the cluster reach this server.
+//! The address at which the rest of the cluster reaches this server.
 
 use std::net::IpAddr;
 
@@ -31,7 +31,7 @@ pub(crate) fn address(config: &Config) -> Result<IpAddr, Error> {
 
 /// Host and port under which clients outside of the cluster reach this server: what documents name. `own` is its address.
 pub(crate) fn external(config: &Config, own: IpAddr) -> String {
-    let given = config.doors.external_hostname.as_deref().filter(|name| !name.is_empty());
+    let given = config.listeners.external_hostname.as_deref().filter(|name| !name.is_empty());
     let host = given.map_or_else(|| own.to_string(), str::to_owned);
     // As Go's `net.SplitHostPort`: an address of IPv6 has brackets before a port.
     let has_port = if host.starts_with('[') { host.contains("]:") } else { host.matches(':').count() == 1 };

@@ -1,4 +1,4 @@
-//! What is built on top of objects, given to the engine.
+//! Wires the subresources and allocators into the engine.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::pipeline::limit::Limits;
 use crate::rest::Connect;
 use crate::subresources::{self, Subresources};
 use crate::webhooks::Clients;
-use crate::{admission, advertise, auth, discovery, duties, openapi, tokens};
+use crate::{admission, advertise, auth, controllers, discovery, openapi, tokens};
 
 /// Equips the engine and starts the duties, which hear from `leaves` that the server is to end. Answers what opens streams to Pods.
 pub(crate) fn equip(
@@ -33,7 +33,7 @@ pub(crate) fn equip(
     let objects: Arc<dyn Objects> = Arc::new(engine.clone());
     let reader: Arc<dyn Reader> = Arc::new(engine.reader.clone());
     let advertise = advertise::address(config)?;
-    let server = duties::identity::name(advertise, config.secure_port)?;
+    let server = controllers::identity::name(advertise, config.secure_port)?;
     let clients = Clients::new(reader.clone());
     let judges = auth::build(config, &reader, registry, &clients, tasks, &server)?;
     let converter = Converter::new(clients.clone());
@@ -72,7 +72,7 @@ pub(crate) fn equip(
         handler: Arc::new(handler.clone()),
         documents,
     });
-    let around = duties::Surroundings {
+    let around = controllers::Surroundings {
         objects,
         registry: registry.clone(),
         config: config.clone(),
@@ -83,8 +83,8 @@ pub(crate) fn equip(
         leaves,
     };
     let ready = engine.clone();
-    duties::start(&around, &allocator, tasks, &engine.health, move |duty| {
-        if duty == duties::roles::CHECK {
+    controllers::start(&around, &allocator, tasks, &engine.health, move |controller| {
+        if controller == controllers::roles::CHECK {
             ready.roles_are_there();
         }
     })?;

@@ -1,6 +1,6 @@
-//! The health pages: upstream's checks, in its order and under its names, for what this server has.
+//! The health checks, with upstream's names and order.
 //!
-//! The duties add theirs between the ones here and `shutdown`, which stays last.
+//! The bootstrap controllers add theirs before `shutdown`, which stays last.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::storage::{Client, compactor};
 
 /// How often it is tried whether the log can be written, and how old the last success may be.
 const LOG_RHYTHM: Duration = Duration::from_secs(60);
-const LOG_PATIENCE: Duration = Duration::from_secs(120);
+const LOG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Adds the checks of the server itself.
 pub(crate) fn install(health: &Health, tasks: &Tasks, client: &Client, engine: &Engine, config: &Config) {
@@ -87,7 +87,7 @@ fn log(health: &Health, tasks: &Tasks) {
     });
     health.add("log", Scope::Live, move || {
         let age = begun.elapsed().saturating_sub(Duration::from_secs(written.load(Ordering::Relaxed)));
-        async move { if age < LOG_PATIENCE { Ok(()) } else { Err("logging blocked".to_owned()) } }
+        async move { if age < LOG_TIMEOUT { Ok(()) } else { Err("logging blocked".to_owned()) } }
     });
 }
 

@@ -1,11 +1,11 @@
-//! Flags: kube-apiserver's names and defaults, and a few of our own.
+//! Flags: kube-apiserver's names and defaults, and a few Trireme-specific ones.
 
 mod accepted;
 mod audit;
 mod authorization;
-mod doors;
 mod enabled;
 mod features;
+mod listeners;
 mod tokens;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -17,9 +17,9 @@ use trireme_bus::BusArgs;
 use trireme_service::CommonArgs;
 use trireme_service::args::parse_duration;
 
-pub(crate) use audit::{AuditArgs, Manner, Mode, Rotation};
+pub(crate) use audit::{AuditArgs, BackendOptions, Mode, Rotation};
 pub(crate) use authorization::AuthorizationArgs;
-pub(crate) use doors::DoorArgs;
+pub(crate) use listeners::ListenerArgs;
 pub(crate) use tokens::TokenArgs;
 
 use accepted::AcceptedArgs;
@@ -91,7 +91,7 @@ pub struct Config {
     pub(crate) resources_port: u16,
     /// How clients are met.
     #[command(flatten)]
-    pub(crate) doors: DoorArgs,
+    pub(crate) listeners: ListenerArgs,
     /// What there is for them.
     #[command(flatten)]
     pub(crate) enabled: EnabledArgs,
@@ -295,8 +295,8 @@ impl Config {
 
     /// How long the server goes on at most after it was told to end.
     pub(crate) fn afterlife(&self) -> Duration {
-        let drain = if self.doors.shutdown_send_retry_after { self.request_timeout } else { Duration::ZERO };
-        self.doors.shutdown_delay_duration.saturating_add(drain)
+        let drain = if self.listeners.shutdown_send_retry_after { self.request_timeout } else { Duration::ZERO };
+        self.listeners.shutdown_delay_duration.saturating_add(drain)
     }
 
     /// How many requests are served at once, whatever they do.

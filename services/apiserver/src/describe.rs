@@ -1,4 +1,4 @@
-//! What types and fields mean, in the words of the k8s-openapi crate; see `build.rs`.
+//! The descriptions of types and fields, taken from the k8s-openapi crate by `build.rs`.
 
 /// Sorted lines: `type field "description"`, the field being empty for the type itself.
 const DESCRIPTIONS: &str = include_str!(concat!(env!("OUT_DIR"), "/descriptions.txt"));

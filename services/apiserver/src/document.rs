@@ -1,4 +1,4 @@
-//! Configuration files of Kubernetes' own kinds.
+//! Reads configuration files that are Kubernetes objects.
 
 use std::path::Path;
 

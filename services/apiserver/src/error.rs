@@ -1,4 +1,4 @@
-//! What can go wrong inside the API server. Clients see a `Status` instead (see [`Error::status`]).
+//! The API server's internal errors. Clients receive a `Status` instead (see [`Error::status`]).
 
 use std::path::PathBuf;
 
@@ -137,7 +137,7 @@ pub(crate) enum ValueError {
     Kms(String),
     /// It can't be sealed.
     #[error("it can't be sealed")]
-    Unsealable,
+    Undecryptable,
 }
 
 // === impl Error ===

@@ -1,4 +1,4 @@
-//! How both doors shake hands: the versions, ciphers and key exchanges of TLS, and which certificate is shown to whom.
+//! The TLS settings of both listeners: versions, cipher suites, key exchanges, and certificate selection by SNI.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use rustls_pki_types::pem::PemObject as _;
 use trireme_service::tls::{self, ClientAuth, Identity, Peer};
 use x509_parser::extensions::GeneralName;
 
-use crate::config::{Config, DoorArgs};
+use crate::config::{Config, ListenerArgs};
 use crate::error::Error;
 
 /// Go's names of the ciphers of TLS 1.2 and 1.3. Those that are not safe any more are no error, and never offered.
@@ -70,15 +70,15 @@ impl Handshake {
             let why = "--tls-cert-file and --tls-private-key-file are needed (`trireme pki` makes them)";
             return Err(Error::Flag(why.to_owned()));
         };
-        let doors = &config.doors;
+        let listeners = &config.listeners;
         let mut versions = vec![&version::TLS13];
-        if doors.tls_min_version == "VersionTLS12" {
+        if listeners.tls_min_version == "VersionTLS12" {
             versions.push(&version::TLS12);
         }
         Ok(Self {
-            provider: Arc::new(provider(doors)?),
+            provider: Arc::new(provider(listeners)?),
             versions,
-            certificates: Arc::new(Certificates { own: resolver(cert, key)?, named: named(doors)? }),
+            certificates: Arc::new(Certificates { own: resolver(cert, key)?, named: named(listeners)? }),
         })
     }
 
@@ -97,9 +97,9 @@ impl Handshake {
 }
 
 /// The process's cryptography, as far as the flags want it.
-fn provider(doors: &DoorArgs) -> Result<CryptoProvider, Error> {
+fn provider(listeners: &ListenerArgs) -> Result<CryptoProvider, Error> {
     let mut provider = (*tls::provider()).clone();
-    let ciphers = &doors.tls_cipher_suites;
+    let ciphers = &listeners.tls_cipher_suites;
     if let Some(unknown) = ciphers.iter().find(|name| !CIPHERS.contains(&name.as_str())) {
         return Err(Error::Flag(format!("Cipher suite {unknown} not supported or doesn't exist")));
     }
@@ -111,7 +111,7 @@ fn provider(doors: &DoorArgs) -> Result<CryptoProvider, Error> {
             suite.tls13().is_some() || ciphers.iter().any(is_named)
         });
     }
-    let curves = &doors.tls_curve_preferences;
+    let curves = &listeners.tls_curve_preferences;
     if !curves.is_empty() {
         provider.kx_groups.retain(|group| curves.contains(&u16::from(group.name())));
     }
@@ -124,9 +124,9 @@ fn resolver(cert: &Path, key: &Path) -> Result<Arc<dyn ResolvesServerCert>, Erro
 }
 
 /// The certificates that have names. One for a name that was given goes before one that has it itself, and the first before later ones.
-fn named(doors: &DoorArgs) -> Result<HashMap<String, Arc<dyn ResolvesServerCert>>, Error> {
+fn named(listeners: &ListenerArgs) -> Result<HashMap<String, Arc<dyn ResolvesServerCert>>, Error> {
     let mut named = HashMap::new();
-    let pairs = || doors.tls_sni_cert_key.iter().rev();
+    let pairs = || listeners.tls_sni_cert_key.iter().rev();
     let (own, given) = (pairs().filter(|pair| pair.names.is_empty()), pairs().filter(|pair| !pair.names.is_empty()));
     for pair in own.chain(given) {
         let certificate = resolver(&pair.cert, &pair.key)?;

@@ -1,44 +1,43 @@
 //! The API server: REST (actix-web) and gRPC (tonic) over one request pipeline.
 //!
-//! It is the only door to the store and keeps no state of its own: everything here can be thrown away and filled again
-//! from the store, so any number of replicas run side by side.
+//! It is the store's only client and has no state of its own, so any number of replicas can run side by side.
 //!
 //! ```text
-//!   rest (HTTPS, :6443) ─┐                                   ┌─ storage ── etcd v3 gRPC ──▶ store
-//!                        ├─▶ pipeline ─▶ kinds (decode,      │
-//!   grpc (mTLS, :6444) ──┘   auth        default, validate)  ├─ cache ◀── bus, store's Watch
-//!                            admission                       └─ (snapshots, history, watchers)
+//! rest (HTTPS, :6443) ─┐                                   ┌─ storage ── etcd v3 gRPC ──▶ store
+//!                      ├─▶ pipeline ─▶ kinds (decode,      │
+//! grpc (mTLS, :6444) ──┘   auth        default, validate)  ├─ cache ◀── bus, store's Watch
+//!                          admission                       └─ (snapshots, history, watchers)
 //! ```
 //!
-//! | module | what it is | actor |
+//! | module | purpose | background work |
 //! |---|---|---|
-//! | `error`, `document`, `needed`, `memory`, `pod` | what goes wrong; files of the configuration; kinds that must be there; what was found out and is asked for again; what a Pod refers to | |
-//! | `config`, `advertise`, `handshake` | flags; what they say of addresses and of TLS | |
-//! | `contract` | what all others say to each other: requests, who asks, objects, who reads and writes them | |
-//! | `input` | what a request brings: its options, and its body as an object | |
+//! | `error`, `document`, `required_kinds`, `lookup_cache`, `pod` | errors, configuration files, and small helpers | |
+//! | `config`, `advertise`, `handshake` | flags, the advertised address, and TLS settings | |
+//! | `contract` | shared types and traits: requests, users, stored objects | |
+//! | `input` | parsing of options and bodies | |
 //! | `storage` | the store's client: keys, encryption, transactions, fences, compaction | the compactor |
-//! | `cache` | every object, encoded once; snapshots, history, dispatch to watchers | the cache, fed by one feeder |
-//! | `outbound`, `webhooks` | requests of this server's own: to Services, kubelets, other API servers; how webhooks are asked, and believed | |
-//! | `tokens` | tokens of service accounts | |
-//! | `auth` | who asks, and whether they may | |
-//! | `flowcontrol` | who is served first when too many ask | the keeper |
-//! | `conversion` | objects between the versions of their kind | |
-//! | `admission` | plugins that change or refuse writes | |
+//! | `cache` | the watch cache: snapshots, history, dispatch to watchers | the cache's writer and its feed |
+//! | `outbound`, `webhooks` | requests to Services, kubelets, extension API servers and webhooks | |
+//! | `tokens` | service account tokens | |
+//! | `auth` | authentication and authorization | |
+//! | `flowcontrol` | API Priority and Fairness | its controller |
+//! | `conversion` | conversion between versions | |
+//! | `admission` | admission plugins | |
 //! | `pipeline` | the verbs: authenticate, authorize, decode, mutate, validate, admit, persist | none: a request is a future |
-//! | `describe`, `tables` | what `kubectl explain` says; objects as rows | |
-//! | `rest`, `grpc` | the two doors: they translate, nothing else | one task a connection |
-//! | `openapi`, `aggregation`, `discovery` | what clients learn about the kinds; API servers beside this one | |
-//! | `allocator` | addresses and ports of Services, given in the transaction that writes them | |
-//! | `subresources` | what is asked of an object beside itself | |
-//! | `checks`, `duties` | the health pages; what every replica keeps up, idempotently | one task a duty |
-//! | `assembly`, `lasting`, `server` | putting the parts together; start and orderly stop | |
+//! | `describe`, `tables` | field descriptions and table output | |
+//! | `rest`, `grpc` | the two listeners, which only translate | one task per connection |
+//! | `openapi`, `aggregation`, `discovery` | API documents and extension API servers | |
+//! | `allocator` | cluster IPs and node ports, allocated in the Service's transaction | |
+//! | `subresources` | binding, eviction, logs, exec and proxies | |
+//! | `checks`, `controllers` | health checks and bootstrap controllers | one task per controller |
+//! | `assembly`, `shutdown_delay`, `server` | wiring, startup and graceful shutdown | |
 //!
-//! The order is theirs: a module imports what stands above it or left of it, and nothing else (its tests may). What a lower one
-//! needs of a higher one it gets as a trait of `contract`.
+//! A module imports only those above it or to its left, except in tests. A lower module reaches a higher one through a
+//! trait in `contract`.
 //!
-//! Invariants: objects leave the cache as the bytes they came in as (nothing is parsed to be served); the cache has one
-//! writer and publishes immutable snapshots; a write is one store transaction whose comparisons include the version
-//! that was read and, when the writer holds a claim, the claim.
+//! Invariants: objects are served from the cache's bytes without being parsed; the cache has one writer and publishes
+//! immutable snapshots; a write is one store transaction, conditional on the version that was read and on the writer's
+//! shard lease, if it has one.
 
 mod admission;
 mod advertise;
@@ -50,26 +49,26 @@ mod cache;
 mod checks;
 mod config;
 mod contract;
+mod controllers;
 mod conversion;
 mod describe;
 mod discovery;
 mod document;
-mod duties;
 mod entry;
 mod error;
 mod flowcontrol;
 mod grpc;
 mod handshake;
 mod input;
-mod lasting;
-mod memory;
-mod needed;
+mod lookup_cache;
 mod openapi;
 mod outbound;
 mod pipeline;
 mod pod;
+mod required_kinds;
 mod rest;
 mod server;
+mod shutdown_delay;
 mod storage;
 mod subresources;
 mod tables;

@@ -1,4 +1,4 @@
-//! Walking a Pod: its containers, and what they take from Secrets and ConfigMaps.
+//! Iterates over a Pod's containers and their references to Secrets and ConfigMaps.
 
 use serde_json::Value;
 use trireme_machinery::meta;

@@ -1,4 +1,4 @@
-//! Putting the parts together: start, and an orderly stop.
+//! Startup and graceful shutdown.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -17,17 +17,17 @@ use crate::allocator::reservation_kind;
 use crate::cache::{Actor, CacheReader};
 use crate::config::Config;
 use crate::error::Error;
-use crate::flowcontrol::Keeper;
+use crate::flowcontrol::Controller;
 use crate::handshake::Handshake;
-use crate::lasting::Lasting;
 use crate::pipeline::Engine;
 use crate::pipeline::audit::Audit;
 use crate::pipeline::engine::Foundation;
 use crate::pipeline::limit::{Limits, Pools};
-use crate::rest::{Around, Leaving};
+use crate::rest::{Draining, Middleware};
+use crate::shutdown_delay::ShutdownDelay;
 use crate::storage::hints::Follower;
 use crate::storage::read_index::ReadIndex;
-use crate::storage::{Client, Sealing, compactor, follow};
+use crate::storage::{Client, Encryption, compactor, follow};
 use crate::webhooks::Clients;
 use crate::{assembly, checks, grpc, rest};
 
@@ -39,11 +39,11 @@ const BACKLOG: u32 = 4096;
 /// Runs the API server until it is told to stop, and for as long after that as its flags say.
 pub async fn run(config: Config, service: trireme_service::Context) -> anyhow::Result<()> {
     config.check()?;
-    let (asked, leaving) = (service.shutdown.clone(), Leaving::default());
+    let (asked, leaving) = (service.shutdown.clone(), Draining::default());
     if config.afterlife().is_zero() {
         return serve(config, service, asked, leaving).await;
     }
-    let lasting = Lasting::new(&service, &config, leaving.clone());
+    let lasting = ShutdownDelay::new(&service, &config, leaving.clone());
     let served = serve(config, lasting.service.clone(), asked, leaving).await;
     lasting.end().await.and(served)
 }
@@ -53,14 +53,14 @@ async fn serve(
     config: Config,
     service: trireme_service::Context,
     asked: CancellationToken,
-    leaving: Leaving,
+    leaving: Draining,
 ) -> anyhow::Result<()> {
     let config = Arc::new(config);
     let kinds = Registry::builtin();
     let client = Client::new(&config)?;
     let sealing = match &config.encryption_provider_config {
-        Some(path) => Sealing::load(path)?,
-        None => Sealing::default(),
+        Some(path) => Encryption::load(path)?,
+        None => Encryption::default(),
     };
     let root: Arc<str> = config.etcd_prefix.trim_end_matches('/').into();
     let tasks = &service.tasks;
@@ -83,7 +83,7 @@ async fn serve(
 
     // Audit events are taken until both doors are closed.
     let audited = CancellationToken::new();
-    let doors = Arc::new(audited.clone().drop_guard());
+    let listeners = Arc::new(audited.clone().drop_guard());
     let reader = CacheReader { cache: cache.clone(), root: root.clone() };
     let audit = Audit::open(&config.audit, &Clients::new(Arc::new(reader)), tasks, &audited)?;
     let (limits, keeper) = limits(&config);
@@ -95,7 +95,7 @@ async fn serve(
         sealing,
         event_ttl: config.event_ttl,
         event_lease_reuse: Duration::from_secs(config.lease_reuse_duration_seconds),
-        livez_grace: config.doors.livez_grace_period,
+        livez_grace: config.listeners.livez_grace_period,
         trace_window: config.trace_window,
         min_watch: Duration::from_secs(config.min_request_timeout.max(1)),
         request_timeout: config.request_timeout,
@@ -106,7 +106,7 @@ async fn serve(
         change_feed: config.enable_change_feed,
     });
 
-    let listener = listen(config.rest_address(), config.doors.permit_port_sharing)
+    let listener = listen(config.rest_address(), config.listeners.permit_port_sharing)
         .with_context(|| format!("--bind-address and --secure-port: cannot listen at {}", config.rest_address()))?;
     let resources = tokio::net::TcpListener::bind(config.resources_address())
         .await
@@ -125,13 +125,13 @@ async fn serve(
         );
     }
 
-    let grpc = grpc::Door::new(engine.clone(), resources, handshake.server(tls::ALPN_H2)?)?;
-    let spoken: &[&str] = if config.doors.disable_http2_serving { &["http/1.1"] } else { tls::ALPN_HTTP };
-    let (https, around) = (handshake.server(spoken)?, Around::new(&config.doors, leaving));
-    let door = rest::Door::open(engine.clone(), connect, listener, &https, around, config.common.worker_threads)?;
+    let grpc = grpc::Listener::new(engine.clone(), resources, handshake.server(tls::ALPN_H2)?)?;
+    let spoken: &[&str] = if config.listeners.disable_http2_serving { &["http/1.1"] } else { tls::ALPN_HTTP };
+    let (https, around) = (handshake.server(spoken)?, Middleware::new(&config.listeners, leaving));
+    let door = rest::Listener::open(engine.clone(), connect, listener, &https, around, config.common.worker_threads)?;
     tracing::info!(https = %door.address, resources = %grpc.address, "the API server is listening");
     let shutdown = service.shutdown.clone();
-    let kept = doors.clone();
+    let kept = listeners.clone();
     tasks.spawn("resources", OnPanic::Shutdown, async move {
         let _kept = kept;
         if let Err(error) = grpc.run(shutdown).await {
@@ -171,9 +171,9 @@ async fn follow_store(
 }
 
 /// How requests are limited; and by whom that is kept up, if it follows objects.
-fn limits(config: &Config) -> (Limits, Option<Keeper>) {
+fn limits(config: &Config) -> (Limits, Option<Controller>) {
     if config.enable_priority_and_fairness {
-        let (control, keeper) = Keeper::new(config.inflight());
+        let (control, keeper) = Controller::new(config.inflight());
         return (Limits::Fair(control), Some(keeper));
     }
     (Limits::Plain(Pools::new(config.max_requests_inflight, config.max_mutating_requests_inflight)), None)

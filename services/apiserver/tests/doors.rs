@@ -10,7 +10,7 @@ use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::{Close, Open, Progress, Request as Ask};
 use trireme_proto::resources::v1::{Fence, Request, WatchEvent, WatchRequest};
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, TIMEOUT};
 
 fn maps(verb: &str, name: &str) -> Request {
     Request {
@@ -101,7 +101,7 @@ async fn many_selections_share_a_stream() {
     ask(Ask::Progress(Progress { id: 1 })).await;
     ask(Ask::Progress(Progress { id: 2 })).await;
     let mut next =
-        async || -> WatchEvent { tokio::time::timeout(PATIENCE, events.next()).await.unwrap().unwrap().unwrap() };
+        async || -> WatchEvent { tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap().unwrap() };
     let mut ready = vec![next().await, next().await];
     ready.sort_by_key(|event| event.id);
     assert!(ready.iter().all(|event| event.r#type() == Type::Progress && event.revision > 0), "{ready:?}");
@@ -222,7 +222,7 @@ async fn a_selection_brings_no_ballast() {
     let asks = futures::stream::iter(asks).chain(futures::stream::pending());
     let mut events = cluster.door("user-root").await.watch(asks).await.unwrap().into_inner();
     for _ in 0..2 {
-        let event = tokio::time::timeout(PATIENCE, events.next()).await.unwrap().unwrap().unwrap();
+        let event = tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap().unwrap();
         assert_eq!(serde_json::from_slice::<Value>(&event.object).unwrap()["code"], 413);
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures::future::try_join_all;
 use serde_json::json;
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, TIMEOUT};
 
 #[tokio::test]
 async fn without_the_store_writes_time_out_and_old_reads_work() {
@@ -27,7 +27,7 @@ async fn without_the_store_writes_time_out_and_old_reads_work() {
     cluster.start_store();
     let begun = Instant::now();
     while cluster.post(&format!("{maps}?timeout=1s"), &json!({"metadata": {"name": "z"}})).await.status != 201 {
-        assert!(begun.elapsed() < PATIENCE, "no write after the store came back");
+        assert!(begun.elapsed() < TIMEOUT, "no write after the store came back");
     }
     assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 200);
 }

@@ -6,14 +6,14 @@ use trireme_pki::{AuthorityName, Identity, Pki};
 use trireme_proto::resources::v1::Request;
 use trireme_testkit::poll;
 
-use crate::harness::{Answer, Cluster, PATIENCE};
+use crate::harness::{Answer, Cluster, TIMEOUT};
 
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/a/leases/l";
 
 /// Asks until the answer is as wanted: what a request is judged by reaches the judges a moment later.
 pub(crate) async fn until(what: &str, ask: impl AsyncFn() -> Answer, wanted: impl Fn(&Answer) -> bool) -> Answer {
     let look = async || Some(ask().await).filter(|answer| wanted(answer));
-    match poll::found(what, PATIENCE, look).await {
+    match poll::found(what, TIMEOUT, look).await {
         Ok(answer) => answer,
         Err(error) => panic!("{error}: {:?}", ask().await),
     }

@@ -21,7 +21,7 @@ use trireme_pki::{Identity, Pki};
 use trireme_testkit::{kubectl, poll};
 
 /// How long anything here may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A store and an API server; both end with it.
 pub(crate) struct Cluster {
@@ -140,7 +140,7 @@ impl Cluster {
     /// Waits until the API server ends by itself; whether that was in order, and its log.
     pub(crate) fn ended(&mut self) -> (bool, String) {
         let child = self.api.as_mut().unwrap();
-        let status = poll::until("the end", PATIENCE, || child.try_wait()?.context("it runs on")).unwrap();
+        let status = poll::until("the end", TIMEOUT, || child.try_wait()?.context("it runs on")).unwrap();
         (status.success(), self.log())
     }
 
@@ -183,7 +183,7 @@ impl Cluster {
     where
         F: Future<Output = Option<T>>,
     {
-        poll::found(what, PATIENCE, look).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
+        poll::found(what, TIMEOUT, look).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
     }
 
     /// One request of the administrator.
@@ -286,7 +286,7 @@ impl Cluster {
         tls.write_all(head.as_bytes()).await.unwrap();
         let mut answer = Vec::new();
         // Whether the end comes in order is not asked here.
-        let _ = tokio::time::timeout(PATIENCE, tls.read_to_end(&mut answer)).await.expect("it stays open");
+        let _ = tokio::time::timeout(TIMEOUT, tls.read_to_end(&mut answer)).await.expect("it stays open");
         String::from_utf8_lossy(&answer).into_owned()
     }
 
@@ -436,7 +436,7 @@ impl Lines {
                 let line: Vec<u8> = self.rest.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).unwrap());
             }
-            let frame = tokio::time::timeout(PATIENCE, self.body.frame()).await.expect("no event in time")?;
+            let frame = tokio::time::timeout(TIMEOUT, self.body.frame()).await.expect("no event in time")?;
             match frame {
                 Ok(frame) => self.rest.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 Err(_) => return None,

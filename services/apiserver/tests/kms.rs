@@ -14,7 +14,7 @@ use trireme_proto::kms::v2 as api;
 use trireme_proto::kms::v2::key_management_service_server::{KeyManagementService, KeyManagementServiceServer};
 use trireme_testkit::poll;
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, TIMEOUT};
 
 /// A plugin that writes keys down as base64, as upstream's tests have one.
 #[derive(Clone, Default)]
@@ -144,6 +144,6 @@ async fn a_plugin_keeps_the_keys_of_secrets() {
     let second = "/api/v1/namespaces/a/secrets/second";
     assert!(!cluster.rewrite(second).await);
     plugin.key.store(2, Ordering::SeqCst);
-    poll::found("the new key", 2 * PATIENCE, async || cluster.rewrite(second).await.then_some(())).await.unwrap();
+    poll::found("the new key", 2 * TIMEOUT, async || cluster.rewrite(second).await.then_some(())).await.unwrap();
     assert_eq!(stored(&cluster, "second").await, "2");
 }

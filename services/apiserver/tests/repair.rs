@@ -5,7 +5,7 @@ use std::time::Instant;
 use serde_json::json;
 use trireme_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, TIMEOUT};
 
 /// Beside the range of ports: it can't be given by chance.
 const LEAKED: &str = "/registry/ranges/nodeports/40001";
@@ -47,7 +47,7 @@ async fn records_of_ports_and_addresses_are_mended() {
     cluster.ready().await;
     let begun = Instant::now();
     while !is_there(&cluster, &port).await || !is_there(&cluster, &address).await || is_there(&cluster, LEAKED).await {
-        assert!(begun.elapsed() < PATIENCE, "nothing is mended: {}", cluster.log());
+        assert!(begun.elapsed() < TIMEOUT, "nothing is mended: {}", cluster.log());
     }
     assert!(is_there(&cluster, YOUNG).await);
     // What was recorded anew is the Service's: it goes with it.

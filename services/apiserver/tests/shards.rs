@@ -8,7 +8,7 @@ use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::{Open, Request as Ask};
 use trireme_proto::resources::v1::{Request, WatchRequest};
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, TIMEOUT};
 
 const TEAMS: [&str; 8] = ["t0", "t1", "t2", "t3", "t4", "t5", "t6", "t7"];
 
@@ -126,7 +126,7 @@ async fn the_grpc_door_selects_alike() {
     let open = Open { id: 1, selection: Some(ask(&other.to_string())) };
     asks.send(WatchRequest { request: Some(Ask::Open(open)) }).await.unwrap();
     for team in within(other) {
-        let event = tokio::time::timeout(PATIENCE, events.next()).await.unwrap().unwrap().unwrap();
+        let event = tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap().unwrap();
         let object: Value = serde_json::from_slice(&event.object).unwrap();
         assert_eq!((event.r#type(), object["metadata"]["namespace"].as_str()), (Type::Added, Some(team)));
     }

@@ -10,7 +10,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use trireme_service::tls::{self, ClientAuth, Identity};
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, TIMEOUT};
 use crate::hook::{Hook, patched};
 
 /// A port that the Node `n1` has its kubelet at.
@@ -42,7 +42,7 @@ impl Kubelet {
 
     /// The next request's head, and its connection.
     async fn asked(&self) -> (String, TlsStream<TcpStream>) {
-        let (tcp, _) = timeout(PATIENCE, self.listener.accept()).await.expect("the kubelet is not asked").unwrap();
+        let (tcp, _) = timeout(TIMEOUT, self.listener.accept()).await.expect("the kubelet is not asked").unwrap();
         let mut stream = self.tls.accept(tcp).await.unwrap();
         (head(&mut stream).await, stream)
     }
@@ -52,7 +52,7 @@ impl Kubelet {
 async fn head(stream: &mut (impl AsyncRead + Unpin)) -> String {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
-        head.push(timeout(PATIENCE, stream.read_u8()).await.expect("the head does not end").unwrap());
+        head.push(timeout(TIMEOUT, stream.read_u8()).await.expect("the head does not end").unwrap());
     }
     String::from_utf8(head).unwrap().to_lowercase()
 }
@@ -63,7 +63,7 @@ macro_rules! passes {
         $from.write_all($bytes).await.unwrap();
         $from.flush().await.unwrap();
         let mut read = [0; 4];
-        timeout(PATIENCE, $to.read_exact(&mut read)).await.expect("nothing passes").unwrap();
+        timeout(TIMEOUT, $to.read_exact(&mut read)).await.expect("nothing passes").unwrap();
         assert_eq!(&read, $bytes);
     };
 }
@@ -118,7 +118,7 @@ async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
         passes!(client, stream, b"\x80\x03\x00\x01");
         passes!(stream, client, b"\x80\x03\x00\x02");
         drop(client);
-        let end = timeout(PATIENCE, stream.read(&mut [0; 4])).await.expect("the kubelet's connection stays");
+        let end = timeout(TIMEOUT, stream.read(&mut [0; 4])).await.expect("the kubelet's connection stays");
         // Whether the end comes in order is not asked here.
         assert!(!matches!(end, Ok(1..)), "{end:?}");
     }
@@ -211,7 +211,7 @@ const CLOSE: u8 = 0x88;
 
 /// The first byte of a frame, and what it carries.
 async fn frame(stream: &mut (impl AsyncRead + Unpin)) -> (u8, Vec<u8>) {
-    let first = timeout(PATIENCE, stream.read_u8()).await.expect("no frame comes").unwrap();
+    let first = timeout(TIMEOUT, stream.read_u8()).await.expect("no frame comes").unwrap();
     let length = match stream.read_u8().await.unwrap() {
         126 => stream.read_u16().await.unwrap(),
         short => short.into(),

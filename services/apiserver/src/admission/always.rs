@@ -1,4 +1,4 @@
-//! AlwaysAdmit and AlwaysDeny: plugins for drills, which nothing else needs.
+//! AlwaysAdmit and AlwaysDeny, which are useful only for testing.
 
 use async_trait::async_trait;
 use trireme_machinery::status::Status;

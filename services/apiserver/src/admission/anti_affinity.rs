@@ -1,4 +1,4 @@
-//! LimitPodHardAntiAffinityTopology: no Pod keeps others away from more than its own node.
+//! LimitPodHardAntiAffinityTopology: required anti-affinity may use only the hostname topology key.
 
 use async_trait::async_trait;
 use trireme_machinery::status::Status;

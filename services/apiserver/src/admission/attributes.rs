@@ -1,4 +1,4 @@
-//! The write that plugins judge.
+//! The description of a write that admission plugins receive.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use trireme_machinery::status::Status;
 
 use super::managers;
 use super::reinvocation::Reinvocation;
-use super::seen::Versions;
+use super::versioned::Versions;
 use crate::contract::Context;
 
 /// What is done to the object.

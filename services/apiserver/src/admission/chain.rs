@@ -1,4 +1,4 @@
-//! Plugins in their order.
+//! Runs the admission plugins in order.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use trireme_machinery::status::Status;
 use super::attributes::{Attributes, Operation};
 use super::configuration::Configuration;
 use super::matching::Matcher;
-use super::policies::Judging;
+use super::policies::PolicyEvaluator;
 use super::policies::mutating::MutatingAdmissionPolicy;
 use super::policies::validating::ValidatingAdmissionPolicy;
-use super::webhooks::Asking;
+use super::webhooks::WebhookDispatcher;
 use super::webhooks::mutating::MutatingAdmissionWebhook;
 use super::webhooks::validating::ValidatingAdmissionWebhook;
 use super::{
@@ -27,7 +27,7 @@ use crate::config::Config;
 use crate::contract::Objects;
 use crate::conversion::Converter;
 use crate::error::{Error, overdue};
-use crate::needed;
+use crate::required_kinds;
 use crate::webhooks::Clients;
 
 /// Completes or refuses writes. Both halves are asked about every write and say nothing about most.
@@ -76,7 +76,7 @@ impl Chain {
         clients: &Clients,
         converter: &Converter,
     ) -> Result<Vec<Arc<dyn Plugin>>, Error> {
-        let kind = |group: &str, plural: &str| needed::kind(registry, group, plural);
+        let kind = |group: &str, plural: &str| required_kinds::kind(registry, group, plural);
         let objects = || objects.clone();
         let (nodes, pods) = (kind("", "nodes")?, kind("", "pods")?);
         let audiences = node_audiences::Audiences::new(
@@ -95,14 +95,18 @@ impl Chain {
         );
         let namespaces = namespace::Namespaces::new(objects(), kind("", "namespaces")?);
         let matcher = Matcher::new(objects(), namespaces.clone());
-        let judging = Judging {
+        let judging = PolicyEvaluator {
             objects: objects(),
             matcher: matcher.clone(),
             converter: converter.clone(),
             authorizer: authorizer.clone(),
         };
-        let asking =
-            Asking { matcher, clients: clients.clone(), converter: converter.clone(), authorizer: authorizer.clone() };
+        let asking = WebhookDispatcher {
+            matcher,
+            clients: clients.clone(),
+            converter: converter.clone(),
+            authorizer: authorizer.clone(),
+        };
         let configurations = |plural: &str| kind("admissionregistration.k8s.io", plural);
         let namespaces = || namespaces.clone();
         let classes = || kind("storage.k8s.io", "storageclasses");

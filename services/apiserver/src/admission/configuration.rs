@@ -1,4 +1,4 @@
-//! `--admission-control-config-file`: what plugins are told beside their flags.
+//! Reads the plugins' settings from `--admission-control-config-file`.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! NodeDeclaredFeatureValidator: a running Pod is changed only in ways that its node says it can follow.
+//! NodeDeclaredFeatureValidator: rejects updates of a running Pod that need a feature which its node has not declared.
 
 use std::sync::Arc;
 

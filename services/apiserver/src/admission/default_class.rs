@@ -1,4 +1,4 @@
-//! The class that an object gets which names none.
+//! Selects the default class for an object that specifies none.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Errors that upstream's plugins return without a status of their own: clients see 500 and the words.
+//! Errors that upstream's plugins return without a Status, which clients see as 500.
 
 use std::fmt::Display;
 

@@ -1,6 +1,6 @@
-//! EventRateLimit: how many Events the server, a namespace, a user or a source may have written.
+//! EventRateLimit: limits the rate of Event writes per server, namespace, user or source.
 //!
-//! Each API server counts for itself, as upstream's do.
+//! As upstream, each API server has its own counters.
 
 use std::collections::HashMap;
 

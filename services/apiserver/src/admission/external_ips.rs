@@ -1,4 +1,4 @@
-//! DenyServiceExternalIPs: no Service takes over traffic to addresses that its owner names.
+//! DenyServiceExternalIPs: rejects new `externalIPs`, with which a Service could intercept traffic.
 
 use std::collections::HashSet;
 

@@ -1,6 +1,6 @@
-//! ImagePolicyWebhook: somebody else says which images run.
+//! ImagePolicyWebhook: an external service decides which images may run. Its decisions are cached.
 //!
-//! What it said counts for a while. Upstream: `k8s.io/kubernetes/plugin/pkg/admission/imagepolicy`.
+//! Upstream: `k8s.io/kubernetes/plugin/pkg/admission/imagepolicy`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,9 +13,9 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{duration, tree};
 
 use super::{Attributes, Operation, Plugin};
-use crate::memory::{Digest, Memory, digest};
+use crate::lookup_cache::{Digest, LookupCache, digest};
 use crate::pod::{items, text};
-use crate::webhooks::{Clients, Patience, Remote, verdict};
+use crate::webhooks::{Clients, Remote, RetryPolicy, verdict};
 
 /// What the keys of audit annotations begin with.
 const ANNOTATION: &str = "imagepolicywebhook.image-policy.k8s.io/";
@@ -31,18 +31,18 @@ const MINUTE: i64 = 60 * SECOND;
 pub(crate) struct ImagePolicyWebhook {
     clients: Clients,
     /// There from when it is configured.
-    judge: Option<Judge>,
+    judge: Option<ImageBackend>,
 }
 
 /// Who says it.
-struct Judge {
+struct ImageBackend {
     remote: Remote,
-    patience: Patience,
+    patience: RetryPolicy,
     /// How long a yes counts, and a no.
     lives: [Duration; 2],
     /// Whether images run without an answer.
     default_allow: bool,
-    answers: Memory<Answer, Digest>,
+    answers: LookupCache<Answer, Digest>,
 }
 
 #[derive(Default, Deserialize)]
@@ -86,17 +86,17 @@ impl ImagePolicyWebhook {
 
 // === impl Judge ===
 
-impl Judge {
+impl ImageBackend {
     fn new(settings: &Settings, clients: &Clients) -> Result<Self, String> {
         let pause = length(settings.retry_backoff, MILLISECOND, [1, 5 * MINUTE], 500 * MILLISECOND)?;
         let yes = length(settings.allow_ttl, SECOND, [SECOND, 30 * MINUTE], 5 * MINUTE)?;
         let no = length(settings.deny_ttl, SECOND, [SECOND, 30 * MINUTE], 30 * SECOND)?;
         Ok(Self {
             remote: Remote::load(clients, &settings.kube_config_file)?,
-            patience: Patience { once: Duration::from_secs(30), pause, always: false },
+            patience: RetryPolicy { once: Duration::from_secs(30), pause, always: false },
             lives: [yes, no],
             default_allow: settings.default_allow,
-            answers: Memory::new(MOST),
+            answers: LookupCache::new(MOST),
         })
     }
 
@@ -172,7 +172,7 @@ impl Plugin for ImagePolicyWebhook {
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         let document = configuration.ok_or("no config specified")?;
         let File { image_policy } = serde_json::from_value(document).map_err(|error| error.to_string())?;
-        self.judge = Some(Judge::new(&image_policy, &self.clients)?);
+        self.judge = Some(ImageBackend::new(&image_policy, &self.clients)?);
         Ok(())
     }
 

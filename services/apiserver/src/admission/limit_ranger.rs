@@ -1,4 +1,4 @@
-//! LimitRanger: what a container gets that asks for nothing, and how much it may ask for.
+//! LimitRanger: applies default requests and limits, and enforces their bounds.
 
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ fn set_defaults(range: &Value, pod: &mut Value) {
 }
 
 /// Requests and limits of whatever is bounded.
-struct Asked {
+struct Requirements {
     requests: Resources,
     limits: Resources,
 }
@@ -130,13 +130,13 @@ struct Asked {
 fn check_pod(range: &Value, spec: &Value) -> Vec<String> {
     let mut errors = Vec::new();
     let containers = items(&spec["containers"]).chain(items(&spec["initContainers"]));
-    let containers: Vec<Asked> = containers
-        .map(|container| Asked {
+    let containers: Vec<Requirements> = containers
+        .map(|container| Requirements {
             requests: resources::read(&container["resources"]["requests"]),
             limits: resources::read(&container["resources"]["limits"]),
         })
         .collect();
-    let pod = Asked { requests: resources::of_pod(spec, "requests"), limits: resources::of_pod(spec, "limits") };
+    let pod = Requirements { requests: resources::of_pod(spec, "requests"), limits: resources::of_pod(spec, "limits") };
     for limit in items(&range["spec"]["limits"]) {
         match text(limit, "type") {
             "Container" => containers.iter().for_each(|asked| check_all("Container", limit, asked, &mut errors)),
@@ -147,7 +147,7 @@ fn check_pod(range: &Value, spec: &Value) -> Vec<String> {
     errors
 }
 
-fn check_all(of: &str, limit: &Value, asked: &Asked, errors: &mut Vec<String>) {
+fn check_all(of: &str, limit: &Value, asked: &Requirements, errors: &mut Vec<String>) {
     for (resource, bound) in resources::read(&limit["min"]) {
         errors.extend(below(of, &resource, &bound, asked));
     }
@@ -161,7 +161,7 @@ fn check_all(of: &str, limit: &Value, asked: &Asked, errors: &mut Vec<String>) {
 
 fn check_claim(range: &Value, spec: &Value) -> Vec<String> {
     const OF: &str = "PersistentVolumeClaim";
-    let asked = Asked { requests: resources::read(&spec["resources"]["requests"]), limits: Resources::new() };
+    let asked = Requirements { requests: resources::read(&spec["resources"]["requests"]), limits: Resources::new() };
     let mut errors = Vec::new();
     for limit in limits(range, OF) {
         for (resource, bound) in resources::read(&limit["min"]) {
@@ -179,7 +179,7 @@ fn check_claim(range: &Value, spec: &Value) -> Vec<String> {
     errors
 }
 
-fn below(of: &str, resource: &str, bound: &Quantity, asked: &Asked) -> Option<String> {
+fn below(of: &str, resource: &str, bound: &Quantity, asked: &Requirements) -> Option<String> {
     let start = format!("minimum {resource} usage per {of} is {bound}");
     let Some(request) = asked.requests.get(resource) else { return Some(format!("{start}.  No request is specified")) };
     if request < bound {
@@ -189,7 +189,7 @@ fn below(of: &str, resource: &str, bound: &Quantity, asked: &Asked) -> Option<St
     Some(format!("{start}, but limit is {limit}"))
 }
 
-fn above(of: &str, resource: &str, bound: &Quantity, asked: &Asked) -> Option<String> {
+fn above(of: &str, resource: &str, bound: &Quantity, asked: &Requirements) -> Option<String> {
     let start = format!("maximum {resource} usage per {of} is {bound}");
     let Some(limit) = asked.limits.get(resource) else { return Some(format!("{start}.  No limit is specified")) };
     if limit > bound {
@@ -199,7 +199,7 @@ fn above(of: &str, resource: &str, bound: &Quantity, asked: &Asked) -> Option<St
     Some(format!("{start}, but request is {request}"))
 }
 
-fn ratio(of: &str, resource: &str, bound: &Quantity, asked: &Asked) -> Option<String> {
+fn ratio(of: &str, resource: &str, bound: &Quantity, asked: &Requirements) -> Option<String> {
     let start = format!("{resource} max limit to request ratio per {of} is {bound}");
     // In whole thousandths, which floats hold exactly: 2.1 / 0.7 would be more than 3.
     let milli = |amount: &Quantity| (amount.as_f64() * 1000.0).round().max(1.0);

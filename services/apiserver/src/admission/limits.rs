@@ -1,7 +1,7 @@
-//! The objects that limit a namespace: seldom more than a few, often none.
+//! Looks up the LimitRanges and ResourceQuotas of a namespace.
 //!
-//! Where the cache has none, there may be one that it has not heard of yet. Upstream asks the store about each such namespace.
-//! Here the cache catches up with the store, once a moment for all namespaces.
+//! A namespace without any in the cache may have one that the cache has not seen yet. Upstream queries the store for each
+//! such namespace. Here the cache is synchronized with the store instead, once for all concurrent lookups.
 
 use std::sync::Arc;
 use std::time::Duration;

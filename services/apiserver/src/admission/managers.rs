@@ -1,6 +1,6 @@
-//! `managedFields` after others have changed an object.
+//! Repairs `managedFields` after a mutating webhook or policy.
 //!
-//! Webhooks of old clients drop what they don't know, and a policy may patch anything, so that they are a list of managers no more.
+//! Webhooks built with old clients drop unknown fields, and a policy can patch the list into an invalid state.
 
 use serde_json::Value;
 use trireme_machinery::{meta, ownership};

@@ -1,5 +1,5 @@
-//! NamespaceLifecycle: nothing new where a namespace is absent or going, and some namespaces stay for ever. NamespaceExists says
-//! the same of every write, NamespaceAutoProvision makes the namespace instead.
+//! NamespaceLifecycle rejects creates in missing or terminating namespaces, and protects the system namespaces from
+//! deletion. NamespaceExists rejects all writes to a missing namespace, and NamespaceAutoProvision creates it.
 
 use std::sync::Arc;
 

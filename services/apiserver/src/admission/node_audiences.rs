@@ -1,5 +1,7 @@
-//! For whom a node's kubelet may ask tokens: for the audience that a volume of the Pod names, or whose driver does.
-//! For another it needs the verb `request-serviceaccounts-token-audience` on the audience.
+//! Restricts the audiences of the tokens that a kubelet requests.
+//!
+//! An audience must be named by one of the Pod's volumes or their CSI drivers, or be granted by the verb
+//! `request-serviceaccounts-token-audience`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! For whom a node's kubelet may ask certificates: for Pods that it runs, each as it is, from signers that the Pod's volumes
-//! name. For another signer it needs the verb `request-serviceaccounts-podcertificate-signer` on it.
+//! Restricts the PodCertificateRequests that a kubelet creates.
+//!
+//! A request must describe a Pod on that node. Its signer must be named by one of the Pod's volumes, or be granted by the
+//! verb `request-serviceaccounts-podcertificate-signer`.
 
 use std::sync::Arc;
 

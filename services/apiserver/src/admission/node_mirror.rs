@@ -1,6 +1,7 @@
-//! What of the API a mirror Pod refers to. It must be nothing: a node may read what its Pods refer to, and makes these itself.
+//! Finds references to API objects in a mirror Pod, as upstream's `HasAPIObjectReference` does.
 //!
-//! By upstream's `HasAPIObjectReference`. A volume that is not known to be harmless is refused.
+//! A mirror Pod may have none, because a node creates it and may read whatever its Pods refer to. Unknown volume types are
+//! rejected.
 
 use serde_json::Value;
 use trireme_machinery::go::quote;

@@ -1,4 +1,4 @@
-//! NodeRestriction: a kubelet writes about its own Node, its own Lease and the pods bound to it, and about nothing else.
+//! NodeRestriction: a kubelet may write only its own Node and Lease, and the Pods bound to it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! PodNodeSelector: a namespace says on which nodes its Pods run.
+//! PodNodeSelector: applies a namespace's node selector to its Pods.
 
 use std::collections::BTreeMap;
 

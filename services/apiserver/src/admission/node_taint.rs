@@ -1,4 +1,4 @@
-//! TaintNodesByCondition: a Node starts with the taint not-ready, so that nothing lands on it too early.
+//! TaintNodesByCondition: a new Node gets the not-ready taint, so that no Pod is scheduled to it too early.
 
 use async_trait::async_trait;
 use serde_json::json;

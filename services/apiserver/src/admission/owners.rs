@@ -1,5 +1,5 @@
-//! OwnerReferencesPermissionEnforcement: who gives an object to an owner could have deleted it, and who lets it hold up the
-//! owner's deletion may set the owner's finalizers.
+//! OwnerReferencesPermissionEnforcement: changing an object's owners requires permission to delete it, and
+//! `blockOwnerDeletion` requires permission to update the owner's finalizers.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! PodGroupProtection: a PodGroup stays while Pods refer to it.
+//! PodGroupProtection: adds the finalizer that protects a PodGroup while Pods refer to it.
 
 use async_trait::async_trait;
 use trireme_machinery::meta;

@@ -1,4 +1,4 @@
-//! PodResizeValidator: a Pod grows no larger than its node.
+//! PodResizeValidator: rejects a resize beyond the node's allocatable resources.
 
 use std::sync::Arc;
 

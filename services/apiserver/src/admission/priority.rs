@@ -1,4 +1,4 @@
-//! Priority: a Pod's number comes from its class, or from the default one.
+//! Priority: sets a Pod's priority from its PriorityClass or the default one.
 
 use std::sync::Arc;
 

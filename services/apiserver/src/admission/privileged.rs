@@ -1,6 +1,6 @@
-//! `--allow-privileged=false`: no container of the cluster is privileged.
+//! Rejects privileged containers under `--allow-privileged=false`.
 //!
-//! No plugin that flags choose: upstream has it in the validation of Pods and of the templates they are made from.
+//! It cannot be selected as a plugin; upstream does this while validating Pods and Pod templates.
 
 use async_trait::async_trait;
 use serde_json::Value;

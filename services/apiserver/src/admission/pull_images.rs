@@ -1,4 +1,4 @@
-//! AlwaysPullImages: nobody runs an image that another Pod brought to the node without being allowed to pull it.
+//! AlwaysPullImages: forces a pull, so that a Pod cannot use a cached image that it has no credentials for.
 
 use std::collections::HashSet;
 

@@ -1,8 +1,8 @@
-//! ResourceQuota: what a namespace may use in all.
+//! ResourceQuota: enforces a namespace's quotas.
 //!
-//! Usage is charged before the object is written, in the quota's status, by compare and swap: of two writes that would
-//! both still fit alone, one is refused. A controller counts anew and gives back what was charged for writes that failed.
-//! What objects cost is `trireme_kinds::quota`'s to say.
+//! Usage is charged to the quota's status by compare-and-swap before the object is written, so concurrent writes cannot
+//! exceed it. The quota controller recounts usage and so refunds failed writes. `trireme_kinds::quota` computes what an
+//! object costs.
 
 mod limited;
 
@@ -44,12 +44,12 @@ struct Charge<'a> {
 }
 
 /// What a request's objects are counted with.
-struct Around<'a> {
+struct UsageContext<'a> {
     plugin: &'a ResourceQuota,
     now: Timestamp,
 }
 
-impl Surroundings for Around<'_> {
+impl Surroundings for UsageContext<'_> {
     fn now(&self) -> Timestamp {
         self.now
     }
@@ -106,7 +106,7 @@ impl ResourceQuota {
         evaluator: &Evaluator,
         quota: &'a Value,
     ) -> Result<Option<Charge<'a>>, Status> {
-        let (object, around) = (attributes.object(), Around { plugin: self, now: attributes.context.now });
+        let (object, around) = (attributes.object(), UsageContext { plugin: self, now: attributes.context.now });
         let hard = resources::read(&quota["status"]["hard"]);
         let watched: Vec<&str> = hard.keys().map(String::as_str).filter(|limit| evaluator.looks_at(limit)).collect();
         if watched.is_empty() || !evaluator.is_in_scope(quota, object) {
@@ -146,7 +146,7 @@ impl ResourceQuota {
         if self.limited.is_empty() {
             return Ok(());
         }
-        let around = Around { plugin: self, now: attributes.context.now };
+        let around = UsageContext { plugin: self, now: attributes.context.now };
         let cost = evaluator.cost(attributes.object(), &around);
         let before = attributes.old.map(|old| evaluator.cost(old, &around)).unwrap_or_default();
         let has_grown = |(limit, amount): (&String, &Quantity)| {

@@ -1,7 +1,7 @@
 //! The second round of the mutating plugins.
 //!
-//! What a webhook or a policy changes may concern plugins that ran before it, so all of them run once more. Of the webhooks and
-//! policies only those are called again that ask for it (`reinvocationPolicy: IfNeeded`) and after whom something changed.
+//! A change by a webhook or a policy may affect plugins that ran before it, so the built-in ones all run again. A webhook
+//! or policy runs again only if it has `reinvocationPolicy: IfNeeded` and the object changed after it ran.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! `AdmissionRequest`: what webhooks and expressions are told of a write, beside the objects.
+//! Builds the `AdmissionRequest` for webhooks and expressions.
 
 use std::borrow::Cow;
 

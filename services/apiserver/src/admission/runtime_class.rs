@@ -1,4 +1,4 @@
-//! RuntimeClass: a Pod's runtime brings its overhead and where it can run.
+//! RuntimeClass: copies the class's overhead and scheduling constraints to a Pod.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! ServiceAccount: every Pod runs as an account, with that account's token and pull secrets.
+//! ServiceAccount: gives every Pod a service account, with its token and image pull secrets.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! DefaultStorageClass, PersistentVolumeClaimResize, and StorageObjectInUseProtection: finalizers that keep what is in use.
+//! DefaultStorageClass, PersistentVolumeClaimResize and StorageObjectInUseProtection.
 
 use std::sync::Arc;
 

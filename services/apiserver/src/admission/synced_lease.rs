@@ -1,7 +1,7 @@
-//! SyncedLease: proxies and DNS servers write the Leases that say how far they are, and no others.
+//! SyncedLease: proxies and DNS servers may write only the Leases that report their progress.
 //!
-//! The claims of controllers and schedulers lie beside them, and every node has the proxies' identity. Roles can't tell the
-//! Leases apart, because their names end in those of nodes.
+//! The shard leases are in the same namespace, and every node holds the proxies' credentials. RBAC cannot separate the two
+//! groups, because the Leases' names include node names.
 
 use async_trait::async_trait;
 use trireme_machinery::status::Status;

@@ -1,4 +1,4 @@
-//! Objects for tests of plugins: a store, and a cache that may lag behind it.
+//! Fixtures for plugin tests: a store, and a cache that can lag behind it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

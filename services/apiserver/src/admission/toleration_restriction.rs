@@ -1,4 +1,4 @@
-//! PodTolerationRestriction: what the Pods of a namespace tolerate, and what they may.
+//! PodTolerationRestriction: a namespace's default and allowed tolerations.
 
 use std::sync::Arc;
 

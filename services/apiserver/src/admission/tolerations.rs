@@ -1,5 +1,5 @@
-//! DefaultTolerationSeconds: a Pod stays a while on a node that is not ready or unreachable. ExtendedResourceToleration: a Pod
-//! that asks for devices tolerates the nodes that are kept for them.
+//! DefaultTolerationSeconds lets a Pod stay on a not-ready or unreachable node for a while. ExtendedResourceToleration lets
+//! a Pod that requests devices run on the nodes reserved for them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What another server says of its resources, as the aggregated document of discovery has it.
+//! Converts an extension API server's resources to entries of aggregated discovery.
 
 use serde_json::{Map, Value, json};
 

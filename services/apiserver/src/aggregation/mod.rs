@@ -1,16 +1,9 @@
-//! API servers beside this one: an APIService names the Service that answers for a group and version in our place.
+//! API aggregation: an APIService delegates a group and version to an extension API server.
 //!
-//! Requests of those go on to it ([`crate::subresources`] passes them), and what it says of its kinds stands beside ours in
-//! discovery and OpenAPI. Who asks is told by headers that our front proxy's certificate vouches for.
-//!
-//! | module | concern |
-//! |---|---|
-//! | [`server`] | an APIService as it is needed here |
-//! | [`entries`] | their resources in discovery |
-//! | [`priorities`] | the order of groups and versions |
-//!
-//! [`crate::duties`] keeps the objects ([`crate::duties::api_services`]), their condition ([`crate::duties::availability`]) and
-//! the documents ([`crate::duties::remote_documents`]).
+//! [`crate::subresources`] proxies the requests, passing the user in headers that the front proxy certificate
+//! authenticates. The server's kinds are merged into discovery and OpenAPI. Bootstrap controllers maintain the APIService
+//! objects ([`crate::controllers::api_services`]), their conditions ([`crate::controllers::availability`]) and the documents
+//! ([`crate::controllers::remote_documents`]).
 
 pub(crate) mod entries;
 pub(crate) mod priorities;
@@ -36,13 +29,13 @@ use crate::config::Config;
 use crate::contract::user::MASTERS;
 use crate::contract::{Derived, Reader, UserInfo};
 use crate::error::Error;
-use crate::needed;
 use crate::openapi::Remotes;
-use crate::outbound::dial::{Body, Place, authority, empty};
+use crate::outbound::dial::{Body, Endpoint, authority, empty};
 use crate::outbound::service::Way;
+use crate::required_kinds;
 
 /// How long a connection may take to stand.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How large a document of another server may be.
 const MOST: usize = 64 << 20;
 
@@ -88,7 +81,7 @@ impl Aggregation {
             _ => None,
         };
         let inner = Inner {
-            api_services: needed::kind(registry, "apiregistration.k8s.io", "apiservices")?,
+            api_services: required_kinds::kind(registry, "apiregistration.k8s.io", "apiservices")?,
             reader,
             identity,
             known: Derived::default(),
@@ -207,7 +200,7 @@ impl Address {
         let tls = server.tls.clone().map_err(Status::internal)?;
         let name = server.service.host();
         let tls = Some((name.as_str(), tls));
-        let place = Place { host: &self.host, port: self.port, foreign: false, patience: PATIENCE, tls };
+        let place = Endpoint { host: &self.host, port: self.port, foreign: false, patience: TIMEOUT, tls };
         place.send(method, path_and_query, headers, body).await
     }
 }

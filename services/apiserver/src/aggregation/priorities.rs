@@ -1,4 +1,4 @@
-//! The order of groups and versions: of two groups that know a name, clients take the first.
+//! The order of groups and versions. Clients resolve an ambiguous name to the first group that has it.
 
 /// The groups that this server has of its own, with their versions, the group's priority and the version's in it.
 pub(crate) const OWN: [(&str, &str, i64, i64); 23] = [

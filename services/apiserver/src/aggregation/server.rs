@@ -1,4 +1,4 @@
-//! An APIService that names a server.
+//! The fields of an APIService that locate its server.
 
 use std::sync::Arc;
 

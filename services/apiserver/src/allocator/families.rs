@@ -1,4 +1,4 @@
-//! `ipFamilies` and `ipFamilyPolicy`: what a Service says of address families, completed by what the cluster has.
+//! Validates and defaults a Service's `ipFamilies` and `ipFamilyPolicy`.
 
 use std::net::IpAddr;
 

@@ -1,8 +1,8 @@
-//! Cluster IPs and node ports of Services.
+//! Allocates the cluster IPs and node ports of Services.
 //!
-//! An address that a Service holds is an IPAddress object, a port is a reservation under `/registry/ranges`; both are
-//! made and removed in the Service's own transaction, so that neither can be given twice or leak, with any number of
-//! API servers. Choosing one only looks into the watch cache: who comes second is asked again.
+//! An address is recorded as an IPAddress object, and a port as a key under `/registry/ranges`. Both are created and
+//! deleted in the Service's own transaction, so they are neither leaked nor allocated twice, with any number of API
+//! servers. Candidates are chosen from the watch cache, and a write that loses the race retries.
 
 mod families;
 mod ports;
@@ -28,7 +28,7 @@ pub(crate) use range::AddressRange;
 use crate::config::Config;
 use crate::contract::{Companion, Companions, Context, Objects};
 use crate::error::Error;
-use crate::needed;
+use crate::required_kinds;
 use spec::{
     cluster_ips, has_cluster_ip, is_headless, node_ports, set_cluster_ips, wants_health_check, wants_node_ports,
 };
@@ -61,8 +61,8 @@ impl Allocator {
             objects,
             ranges: ranges.map_err(|why| Error::Flag(format!("--service-cluster-ip-range: {why}")))?,
             ports: ports.map_err(|why| Error::Flag(format!("--service-node-port-range: {why}")))?,
-            services: needed::kind(registry, "", "services")?,
-            addresses: needed::kind(registry, "networking.k8s.io", "ipaddresses")?,
+            services: required_kinds::kind(registry, "", "services")?,
+            addresses: required_kinds::kind(registry, "networking.k8s.io", "ipaddresses")?,
             reservations: reservation_kind(registry).ok_or_else(|| Error::Kind("rangeallocations".to_owned()))?,
         })
     }

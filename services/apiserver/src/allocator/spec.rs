@@ -1,4 +1,4 @@
-//! Reading and completing a Service's spec.
+//! Reads and fills in a Service's spec.
 
 use serde_json::{Value, json};
 use trireme_machinery::tree;

@@ -1,4 +1,4 @@
-//! Callers without credentials.
+//! Anonymous authentication.
 
 /// Who of them is let in, as `system:anonymous`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

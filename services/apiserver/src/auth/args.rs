@@ -1,4 +1,4 @@
-//! What the flags say of those who know whose a token is.
+//! The settings of external token authenticators, from the flags.
 
 use trireme_machinery::go::quote;
 

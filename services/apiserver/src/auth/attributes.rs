@@ -1,4 +1,4 @@
-//! The question an authorizer answers.
+//! The attributes of a request that authorizers decide on.
 
 use trireme_machinery::{fields, labels};
 

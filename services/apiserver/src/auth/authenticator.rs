@@ -1,4 +1,4 @@
-//! Which credential counts.
+//! Tries a request's credentials in order.
 
 use std::sync::Arc;
 

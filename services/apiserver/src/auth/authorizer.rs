@@ -1,8 +1,8 @@
-//! The chain of authorizers, and the words of a refusal.
+//! The chain of authorizers, and the message of a denial.
 //!
-//! Most authorizers answer at once, out of the cache. A webhook does not, and much that asks can't wait, such as an expression in the
-//! middle of its evaluation. So questions go to a [`Judge`], who notes what a webhook has to be asked; [`Judge::settle`] asks it, and has
-//! the same work done again with the answer. Work that is done there has no effects.
+//! Most authorizers decide synchronously from the cache. A webhook cannot, and some callers cannot wait, such as a CEL
+//! expression in mid-evaluation. They use a [`Decider`], which records the webhook calls that are needed. [`Decider::settle`]
+//! makes those calls and repeats the caller's work with the results, so that work must have no side effects.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::node::NodeAuthorizer;
 use super::rbac::{PolicyRule, Rbac};
 use super::webhook::{Question, Webhook};
 use crate::contract::{Context, UserInfo};
-use crate::memory::Digest;
+use crate::lookup_cache::Digest;
 
 /// An authorizer.
 pub(crate) enum Member {
@@ -55,16 +55,16 @@ pub(crate) struct Authorizer {
 
 /// Decides at once, as far as it knows the answers of webhooks. One is for one piece of work; clones know the same.
 #[derive(Clone)]
-pub(crate) struct Judge {
+pub(crate) struct Decider {
     chain: Arc<Vec<Link>>,
     rbac: Arc<Rbac>,
     /// None where there are no webhooks.
-    said: Option<Arc<Mutex<Said>>>,
+    said: Option<Arc<Mutex<WebhookDecisions>>>,
 }
 
 /// What webhooks said to one judge.
 #[derive(Default)]
-struct Said {
+struct WebhookDecisions {
     answers: Vec<(Arc<Webhook>, Digest, Decision)>,
     /// What has to be asked before the work can be done to its end.
     open: Option<(Arc<Webhook>, Question)>,
@@ -97,10 +97,10 @@ impl Authorizer {
 
     /// A judge who knows of no webhook's answers yet.
     #[must_use]
-    pub(crate) fn judge(&self) -> Judge {
+    pub(crate) fn judge(&self) -> Decider {
         let chain = self.chain.load_full();
         let asks = chain.iter().any(|link| matches!(link.member, Member::Webhook(_)));
-        Judge { chain, rbac: self.rbac.clone(), said: asks.then(Arc::default) }
+        Decider { chain, rbac: self.rbac.clone(), said: asks.then(Arc::default) }
     }
 
     /// May the caller do this? The first authorizer with an opinion decides; without one the answer is no.
@@ -144,7 +144,7 @@ impl Authorizer {
 
 // === impl Judge ===
 
-impl Judge {
+impl Decider {
     /// RBAC, for those who resolve rules (escalation checks).
     #[must_use]
     pub(crate) fn rbac(&self) -> &Rbac {
@@ -222,7 +222,7 @@ impl Judge {
     }
 }
 
-impl fmt::Debug for Judge {
+impl fmt::Debug for Decider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Judge").finish_non_exhaustive()
     }

@@ -1,4 +1,4 @@
-//! Bootstrap tokens: Secrets by which machines that are nobody yet may ask for a certificate.
+//! Bootstrap tokens: Secrets with which a joining machine requests its first certificate.
 
 use std::sync::Arc;
 

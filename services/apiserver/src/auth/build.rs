@@ -1,4 +1,4 @@
-//! From flags to the two judges.
+//! Builds the authenticator and the authorizer from the flags.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,9 @@
-//! Client certificates: CN is the user, O are the groups, as [`Peer`] reads them.
+//! Client certificate authentication: CN is the user and O the groups, as [`Peer`] parses them.
 //!
-//! The TLS layer asks for a certificate and checks that the client holds its key, no more
-//! ([`ClientAuth::Request`](trireme_service::tls::ClientAuth::Request)); the chain is judged per request here. So a foreign or expired certificate gets a 401 with a Status, not an alert.
-//!
-//! Its signatures are checked once, not at every request: of them nothing changes but the time.
+//! The TLS layer only requests a certificate and checks possession of its key
+//! ([`ClientAuth::Request`](trireme_service::tls::ClientAuth::Request)). The chain is verified here, so an untrusted or
+//! expired certificate gets a 401 Status instead of a TLS alert. Signatures are verified once and the validity period on
+//! every request.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -21,7 +21,7 @@ use trireme_service::tls::{Peer, Reloading};
 
 use crate::contract::UserInfo;
 use crate::contract::user::extra;
-use crate::memory::Memory;
+use crate::lookup_cache::LookupCache;
 
 /// How many chains are remembered that were found good: more than a large cluster has nodes.
 const REMEMBERED: usize = 16_384;
@@ -29,16 +29,16 @@ const REMEMBERED: usize = 16_384;
 /// Judges chains against the CAs of a file, as `--client-ca-file` names one. It is read again when it changes.
 #[derive(Clone)]
 pub(crate) struct CertificateAuthority {
-    judge: Arc<Reloading<Judge>>,
+    judge: Arc<Reloading<ChainVerifier>>,
 }
 
 /// What is made of the CAs.
-struct Judge {
+struct ChainVerifier {
     /// They, and when each ends, in seconds since the epoch.
     roots: Vec<(CertificateDer<'static>, i64)>,
     verifier: Arc<dyn ClientCertVerifier>,
     /// By the chain's digest. Of these CAs, so only time can end what was found out.
-    proven: Memory<Proven, [u8; 32]>,
+    proven: LookupCache<Proven, [u8; 32]>,
 }
 
 /// What was found out about a chain.
@@ -57,7 +57,7 @@ impl CertificateAuthority {
             let text = std::fs::read(&file).map_err(|source| Error::Read { path: file.clone(), source })?;
             let bad = |reason: String| Error::Content { path: file.clone(), reason };
             let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-            Judge::new(&roots.map_err(|error| bad(format!("{error:?}")))?).map_err(bad)
+            ChainVerifier::new(&roots.map_err(|error| bad(format!("{error:?}")))?).map_err(bad)
         };
         Ok(Self { judge: Reloading::new(vec![path.to_owned()], make)? })
     }
@@ -66,7 +66,7 @@ impl CertificateAuthority {
     #[cfg(test)]
     pub(crate) fn new(roots: &[CertificateDer<'static>]) -> Result<Self, Error> {
         let roots = roots.to_vec();
-        Ok(Self { judge: Reloading::new(Vec::new(), move || Judge::new(&roots).map_err(Error::Certificate))? })
+        Ok(Self { judge: Reloading::new(Vec::new(), move || ChainVerifier::new(&roots).map_err(Error::Certificate))? })
     }
 
     /// The user that the chain proves.
@@ -91,12 +91,12 @@ impl CertificateAuthority {
     }
 }
 
-impl Judge {
+impl ChainVerifier {
     fn new(roots: &[CertificateDer<'static>]) -> Result<Self, String> {
         let end = |root: &CertificateDer<'_>| Peer::from_certificate(root).map_or(i64::MAX, |peer| peer.not_after);
         let roots: Vec<_> = roots.iter().map(|root| (root.clone(), end(root))).collect();
         let verifier = verifier(roots.iter().map(|(root, _)| root))?;
-        Ok(Self { roots, verifier, proven: Memory::new(REMEMBERED) })
+        Ok(Self { roots, verifier, proven: LookupCache::new(REMEMBERED) })
     }
 
     /// When the next of the CAs ends.

@@ -1,4 +1,4 @@
-//! From a [`Configuration`] to the authorizers that it names. One that is a file's is read again whenever the file changes.
+//! Builds the authorizers of a [`Configuration`], and reloads a configuration file when it changes.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Which authorizers there are: the AuthorizationConfiguration of `--authorization-config`, or what the flags of old say in its place.
+//! The AuthorizationConfiguration of `--authorization-config`, or its equivalent from the older flags.
 
 mod check;
 

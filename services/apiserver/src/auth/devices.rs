@@ -1,8 +1,8 @@
-//! What it takes to write a claim of devices, beyond the right to write the object.
+//! The additional permissions that writes to ResourceClaims require.
 //!
-//! Admin access is for namespaces with a label; an allocation is changed by who may write `resourceclaims/binding`, a device's
-//! status by who may write `resourceclaims/driver` for its driver. Upstream tells these with the mistakes of the object, and no
-//! flag switches them off (`pkg/registry/resource/utils.go`).
+//! Admin access requires a label on the namespace. Changing an allocation requires `resourceclaims/binding`, and changing a
+//! device's status requires `resourceclaims/driver` for its driver. As upstream (`pkg/registry/resource/utils.go`),
+//! violations are validation errors and the checks cannot be disabled.
 
 use std::collections::{BTreeSet, HashSet};
 

@@ -1,7 +1,7 @@
-//! Nobody grants what they do not hold.
+//! Prevents privilege escalation through RBAC.
 //!
-//! Who writes a role must hold every rule of it, or be allowed to `escalate`; who writes a binding must hold every rule of
-//! the role it gives, or be allowed to `bind` it. Members of system:masters may do both.
+//! Writing a role requires holding all its rules, or the verb `escalate`. Writing a binding requires holding all rules of
+//! its role, or the verb `bind`. Members of system:masters are exempt.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -10,7 +10,7 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::{Reason, Status};
 
 use super::attributes::Attributes;
-use super::authorizer::Judge;
+use super::authorizer::Decider;
 use super::rbac::{GROUP, PolicyRule, RoleRef, covers};
 use crate::contract::UserInfo;
 use crate::contract::user::quoted_list;
@@ -32,7 +32,7 @@ pub(crate) struct Write<'a> {
 }
 
 /// Refuses a write that would give more than the writer holds. Anything but RBAC's four resources passes.
-pub(crate) fn check(judge: &Judge, write: &Write<'_>) -> Result<(), Status> {
+pub(crate) fn check(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
     if write.user.is_privileged() {
         return Ok(());
     }
@@ -44,7 +44,7 @@ pub(crate) fn check(judge: &Judge, write: &Write<'_>) -> Result<(), Status> {
     if write.resource.ends_with("roles") { check_role(judge, write) } else { check_binding(judge, write) }
 }
 
-fn check_role(judge: &Judge, write: &Write<'_>) -> Result<(), Status> {
+fn check_role(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
     let escalate = Attributes::resource("escalate", GROUP, write.resource).named(write.namespace, write.name);
     if judge.authorize(write.user, &escalate).allowed() {
         return Ok(());
@@ -60,7 +60,7 @@ fn check_role(judge: &Judge, write: &Write<'_>) -> Result<(), Status> {
     Ok(())
 }
 
-fn check_binding(judge: &Judge, write: &Write<'_>) -> Result<(), Status> {
+fn check_binding(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
     let role = write.object.get("roleRef").and_then(|role| RoleRef::deserialize(role).ok()).unwrap_or_default();
     if may_bind(judge, write, &role) {
         return Ok(());
@@ -106,7 +106,7 @@ fn name_of<'a>(write: &Write<'a>) -> &'a str {
     write.object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or(write.name)
 }
 
-fn may_bind(judge: &Judge, write: &Write<'_>, role: &RoleRef) -> bool {
+fn may_bind(judge: &Decider, write: &Write<'_>, role: &RoleRef) -> bool {
     let Some(resource) = resource_of(role) else { return false };
     let bind = Attributes::resource("bind", &role.api_group, resource).named(write.namespace, &role.name);
     judge.authorize(write.user, &bind).allowed()
@@ -126,7 +126,7 @@ pub(crate) fn only_bookkeeping(new: &Value, old: &Value) -> bool {
     strip(old) == strip(new)
 }
 
-fn confirm(judge: &Judge, write: &Write<'_>, rules: &[PolicyRule]) -> Result<(), Status> {
+fn confirm(judge: &Decider, write: &Write<'_>, rules: &[PolicyRule]) -> Result<(), Status> {
     let (held, errors) = judge.rbac().rules_for(write.user, write.namespace);
     let Err(missing) = covers(&held, rules) else { return Ok(()) };
     let mut message = format!(

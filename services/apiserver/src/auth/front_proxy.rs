@@ -1,4 +1,4 @@
-//! An authenticating front proxy: its client certificate vouches for the identity in its headers.
+//! Request header authentication: a front proxy with a trusted client certificate passes the user in headers.
 
 use rustls_pki_types::CertificateDer;
 use trireme_service::access::{Caller, IdentityHeaders};

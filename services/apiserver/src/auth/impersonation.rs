@@ -1,8 +1,8 @@
-//! Acting as someone else: `Impersonate-User`, `-Uid`, `-Group` and `-Extra-*`.
+//! Impersonation: `Impersonate-User`, `-Uid`, `-Group` and `-Extra-*`.
 //!
-//! Five modes are tried from the narrowest to the widest, and the first that is allowed counts. The constrained ones ask
-//! twice: may the caller act as this user in this mode, and may it do *this* while doing so
-//! (`impersonate-on:<mode>:<verb>`). The legacy mode asks for `impersonate` only. The error is that of the first mode that applies.
+//! Five modes are tried from the narrowest to the widest, and the first that is allowed applies. A constrained mode needs
+//! two permissions: to impersonate the user in that mode, and to perform the request while doing so
+//! (`impersonate-on:<mode>:<verb>`). The legacy mode needs only `impersonate`. A denial reports the first applicable mode.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use trireme_machinery::status::Status;
 use trireme_service::access::{decode_extra_key, strip_prefix_ignore_case};
 
 use super::attributes::Attributes;
-use super::authorizer::{Judge, forbidden};
+use super::authorizer::{Decider, forbidden};
 use crate::contract::UserInfo;
 use crate::contract::user::{
     ANONYMOUS, AUTHENTICATED, MASTERS, NODE_PREFIX, NODES, UNAUTHENTICATED, extra, quoted_list, service_account_groups,
@@ -46,7 +46,7 @@ pub(crate) struct Impersonated {
 
 /// The user that the headers ask for, if they do, and if `caller` may act so.
 pub(crate) fn apply(
-    judge: &Judge,
+    judge: &Decider,
     caller: &UserInfo,
     asked: &Attributes<'_>,
     headers: &[(String, String)],
@@ -146,7 +146,7 @@ impl Mode {
 
 /// One mode tried for one caller.
 struct Attempt<'a> {
-    judge: &'a Judge,
+    judge: &'a Decider,
     caller: &'a UserInfo,
     mode: Mode,
 }

@@ -1,31 +1,12 @@
-//! Who asks, and whether they may.
+//! Authentication and authorization.
 //!
-//! *Authentication* turns what a connection and its headers prove into a [`UserInfo`](crate::contract::UserInfo): a
-//! front proxy's headers, a client certificate, a bearer token (static file, bootstrap token, service account, an
-//! issuer of OpenID Connect, a webhook), else the anonymous user. Credentials that were presented and prove nothing are
-//! refused with 401; only their absence makes a caller anonymous.
+//! Authentication turns a request's credentials into a [`UserInfo`](crate::contract::UserInfo). It tries a front proxy's
+//! headers, a client certificate, and a bearer token (static file, bootstrap token, service account, OpenID Connect,
+//! webhook). Invalid credentials get 401; only a request without any is anonymous. Service account tokens are in
+//! [`crate::tokens`].
 //!
-//! *Authorization* asks, in order, the privileged group and those that the flags name: mostly the Node authorizer and RBAC. The first
-//! that has an opinion decides. These two read the watch cache through immutable snapshots, so that a decision costs no I/O and no lock; a
-//! webhook is waited for.
-//!
-//! | module | concern |
-//! |---|---|
-//! | [`authenticator`] | the order of credentials |
-//! | [`certificate`], [`token_file`], [`bootstrap`], [`front_proxy`] | one credential each (service accounts live in [`crate::tokens`]) |
-//! | [`websocket`] | tokens of browsers |
-//! | [`remote`] | tokens that others know, and what was said of them |
-//! | [`oidc`], [`token_webhook`] | those others |
-//! | [`anonymous`] | who needs no credentials |
-//! | [`impersonation`] | acting as someone else, in upstream's five modes |
-//! | [`attributes`], [`authorizer`] | the question, the chain that answers it, and the 403 text |
-//! | [`configuration`], [`chain`] | which authorizers the flags or a file name, and the chain of them |
-//! | [`rbac`], [`node`], [`webhook`] | the authorizers that do more than say the same always |
-//! | [`policy`] | the default roles and bindings |
-//! | [`escalation`] | nobody grants what they do not hold |
-//! | [`devices`] | who administers devices, allocates them, and speaks for their drivers |
-//! | [`args`], [`build`] | all of it from the flags |
-//! | [`reviews`] | the same questions as API objects |
+//! Authorization consults the privileged group and then the configured authorizers, usually Node and RBAC. The first with
+//! an opinion decides. Those two read immutable snapshots of the watch cache, so a decision takes no I/O and no lock.
 
 use std::time::Duration;
 
@@ -57,14 +38,14 @@ pub(crate) mod websocket;
 
 pub(crate) use attributes::{Attributes, Selectors};
 pub(crate) use authenticator::Authenticator;
-pub(crate) use authorizer::{Authorizer, Judge};
+pub(crate) use authorizer::{Authorizer, Decider};
 pub(crate) use build::{Parts, build};
 
 /// How long an expression about who asks may take: it holds a thread.
 const EVALUATION: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
-pub(crate) mod site;
+pub(crate) mod test_server;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

@@ -1,8 +1,7 @@
-//! What a node's kubelet may do: its own objects, and what the pods bound to it refer to.
+//! The Node authorizer: a kubelet may access its own objects and those that its Pods refer to.
 //!
-//! There is no graph to keep: pods of one node in one namespace are few, so each question walks them in the watch cache
-//! and is answered from the present. The admission plugin NodeRestriction completes this where the name of an object
-//! is not known before its body is read.
+//! Unlike upstream it maintains no graph. A node has few Pods in one namespace, so each decision scans them in the watch
+//! cache. The NodeRestriction admission plugin covers the cases in which the object's name is only in the request body.
 
 mod references;
 

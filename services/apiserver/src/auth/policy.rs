@@ -1,4 +1,4 @@
-//! The default roles and bindings of Kubernetes, from compact tables of facts.
+//! Kubernetes' default roles and bindings, parsed from the tables in `policy/`.
 
 use serde_json::{Value, json};
 

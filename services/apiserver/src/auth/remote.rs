@@ -1,6 +1,6 @@
-//! Tokens that others know: who vouches for them, and for how long what was said is remembered.
+//! Caches the results of external token authenticators.
 //!
-//! Many requests come with the same token. Only the first asks; those that come meanwhile wait for its answer.
+//! Concurrent requests with the same token share one call.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 
 use crate::contract::Authenticated;
-use crate::memory::Memory;
+use crate::lookup_cache::LookupCache;
 
 /// How long somebody may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// So many tokens are remembered.
 const REMEMBERED: usize = 32 * 1024;
 
@@ -25,17 +25,17 @@ pub(crate) type Answer = Result<Option<Authenticated>, String>;
 
 /// Somebody who knows tokens that this server can't judge alone.
 #[async_trait]
-pub(crate) trait Voucher: Send + Sync {
+pub(crate) trait RemoteAuthenticator: Send + Sync {
     /// Whose the token is towards one of these audiences.
     async fn vouch(&self, token: &str, audiences: &[String]) -> Answer;
 }
 
 /// Somebody whose answers are remembered.
 pub(crate) struct Remembered {
-    voucher: Arc<dyn Voucher>,
+    voucher: Arc<dyn RemoteAuthenticator>,
     /// How long who was known stays so, and who was not. Errors are not remembered.
     lives: (Duration, Duration),
-    known: Memory<Option<Authenticated>>,
+    known: LookupCache<Option<Authenticated>>,
     /// What is being asked now.
     open: Open,
 }
@@ -55,8 +55,8 @@ struct Waiting<'a> {
 impl Remembered {
     /// Remembers who a token was found to be of for `good`, and that it was nobody's for `bad`.
     #[must_use]
-    pub(crate) fn new(voucher: Arc<dyn Voucher>, good: Duration, bad: Duration) -> Self {
-        Self { voucher, lives: (good, bad), known: Memory::new(REMEMBERED), open: Mutex::default() }
+    pub(crate) fn new(voucher: Arc<dyn RemoteAuthenticator>, good: Duration, bad: Duration) -> Self {
+        Self { voucher, lives: (good, bad), known: LookupCache::new(REMEMBERED), open: Mutex::default() }
     }
 
     /// Whose the token is towards one of these audiences.
@@ -77,7 +77,7 @@ impl Remembered {
     }
 
     async fn ask(&self, key: &str, token: &str, audiences: &[String]) -> Answer {
-        let answer = timeout(PATIENCE, self.voucher.vouch(token, audiences)).await;
+        let answer = timeout(TIMEOUT, self.voucher.vouch(token, audiences)).await;
         let answer = answer.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
         let status = if answer.is_ok() { "ok" } else { "error" };
         metrics::counter!("authentication_token_cache_fetch_total", "status" => status).increment(1);
@@ -135,7 +135,7 @@ mod tests {
     struct Counting(AtomicUsize);
 
     #[async_trait]
-    impl Voucher for Counting {
+    impl RemoteAuthenticator for Counting {
         async fn vouch(&self, token: &str, audiences: &[String]) -> Answer {
             self.0.fetch_add(1, Ordering::SeqCst);
             tokio::task::yield_now().await;

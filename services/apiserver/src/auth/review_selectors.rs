@@ -1,6 +1,6 @@
-//! The selectors in a review of access: what is wrong with them, and what of them counts.
+//! Validates the selectors of an access review.
 //!
-//! What can't be understood is left out, which makes the question a broader one, and the answer says so.
+//! A requirement that cannot be parsed is dropped, which broadens the review, and the response reports that.
 
 use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};

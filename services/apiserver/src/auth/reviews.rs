@@ -1,6 +1,4 @@
-//! The questions of [`super`] as API objects: SubjectAccessReview and its kin, TokenReview, SelfSubjectReview.
-//!
-//! A review is created and answered in one request; nothing is stored.
+//! SubjectAccessReview and its variants, TokenReview and SelfSubjectReview. They are never stored.
 
 use std::collections::BTreeMap;
 

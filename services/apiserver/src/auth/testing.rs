@@ -1,4 +1,4 @@
-//! Objects for tests, without a store and a cache.
+//! Test objects that need no store or cache.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

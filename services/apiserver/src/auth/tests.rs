@@ -1,18 +1,18 @@
-//! The judges over objects: RBAC, nodes, escalation, impersonation, service account tokens.
+//! Tests of RBAC, the Node authorizer, escalation, impersonation and service account tokens.
 
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 use trireme_kinds::Registry;
 
-use super::authorizer::{Judge, Link, Member};
+use super::authorizer::{Decider, Link, Member};
 use super::node::NodeAuthorizer;
 use super::rbac::{GROUP, Rbac};
 use super::testing::Objects;
 use super::{Attributes, Authorizer, escalation, impersonation, policy};
 use crate::contract::{Reader, UserInfo};
 
-fn authorizer(objects: &Arc<Objects>) -> Judge {
+fn authorizer(objects: &Arc<Objects>) -> Decider {
     let reader: Arc<dyn Reader> = objects.clone();
     let registry = Registry::builtin();
     let node = NodeAuthorizer::new(reader.clone(), registry, policy::node_rules());

@@ -1,4 +1,4 @@
-//! `--authentication-token-webhook-config-file`: a webhook is asked whose a token is, by a TokenReview.
+//! Webhook token authentication by TokenReview: `--authentication-token-webhook-config-file`.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::remote::{Answer, Voucher};
+use super::remote::{Answer, RemoteAuthenticator};
 use crate::contract::{Authenticated, UserInfo};
-use crate::webhooks::client::PATIENCE;
-use crate::webhooks::{Patience, Remote, verdict};
+use crate::webhooks::client::TIMEOUT;
+use crate::webhooks::{Remote, RetryPolicy, verdict};
 
 /// The webhook.
 pub(crate) struct TokenWebhook {
@@ -34,7 +34,7 @@ struct Verdict {
 }
 
 #[async_trait]
-impl Voucher for TokenWebhook {
+impl RemoteAuthenticator for TokenWebhook {
     async fn vouch(&self, token: &str, audiences: &[String]) -> Answer {
         let review = json!({
             "kind": "TokenReview",
@@ -43,8 +43,8 @@ impl Voucher for TokenWebhook {
             "spec": {"token": token, "audiences": audiences},
             "status": {"user": {}},
         });
-        let patience = Patience { once: PATIENCE, pause: self.pause, always: false };
-        let answer = self.remote.ask(review.to_string().into(), Instant::now() + PATIENCE, &patience).await;
+        let patience = RetryPolicy { once: TIMEOUT, pause: self.pause, always: false };
+        let answer = self.remote.ask(review.to_string().into(), Instant::now() + TIMEOUT, &patience).await;
         let verdict: Verdict = answer.and_then(|body| verdict("TokenReview", &body)).inspect_err(|why| {
             tracing::error!(%why, "token authentication webhook failed");
         })?;

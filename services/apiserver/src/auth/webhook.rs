@@ -1,12 +1,6 @@
-//! An authorizer that is asked by a SubjectAccessReview.
+//! The webhook authorizer, which sends SubjectAccessReviews and caches the decisions.
 //!
-//! | module | what it is |
-//! |---|---|
-//! | [`conditions`] | whether it is asked at all |
-//! | [`review`] | the question, and its answer |
-//!
-//! What it said counts for a while. Where it says nothing, its configuration says what that means. Upstream:
-//! `k8s.io/apiserver/plugin/pkg/authorizer/webhook`.
+//! Its configuration specifies what a failed call means. Upstream: `k8s.io/apiserver/plugin/pkg/authorizer/webhook`.
 
 mod conditions;
 mod review;
@@ -21,8 +15,8 @@ use trireme_machinery::path::Path;
 use super::attributes::{Attributes, Decision, Verdict};
 use super::configuration::Hook;
 use crate::contract::UserInfo;
-use crate::memory::{Digest, Memory, digest};
-use crate::webhooks::{Clients, Patience, Remote, verdict};
+use crate::lookup_cache::{Digest, LookupCache, digest};
+use crate::webhooks::{Clients, Remote, RetryPolicy, verdict};
 
 pub(super) use conditions::Conditions;
 use review::Version;
@@ -39,13 +33,13 @@ pub(crate) struct Webhook {
     name: String,
     remote: Remote,
     version: Version,
-    patience: Patience,
+    patience: RetryPolicy,
     /// What no answer means.
     silence: Verdict,
     conditions: Conditions,
     /// How long a yes counts, and how long anything else.
     lives: [Duration; 2],
-    answers: Memory<Decision, Digest>,
+    answers: LookupCache<Decision, Digest>,
 }
 
 /// What it is asked.
@@ -69,14 +63,14 @@ impl Webhook {
             name: name.to_owned(),
             remote: Remote::load(clients, place)?,
             version,
-            patience: Patience { once: hook.timeout.time(), pause: PAUSE, always: false },
+            patience: RetryPolicy { once: hook.timeout.time(), pause: PAUSE, always: false },
             silence: if hook.failure_policy == "Deny" { Verdict::Deny } else { Verdict::NoOpinion },
             conditions: conditions.map_err(|errors| field::aggregate(&errors))?,
             lives: [
                 life(hook.cache_authorized_requests, hook.authorized_ttl.time()),
                 life(hook.cache_unauthorized_requests, hook.unauthorized_ttl.time()),
             ],
-            answers: Memory::new(MOST),
+            answers: LookupCache::new(MOST),
         })
     }
 

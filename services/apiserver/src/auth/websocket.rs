@@ -1,5 +1,5 @@
-//! Tokens of browsers: a page can't set the header `Authorization` of a WebSocket, so the token is one of the protocols that it
-//! offers to speak, `base64url.bearer.authorization.k8s.io.<token>`.
+//! Bearer tokens of browsers. They cannot set `Authorization` on a WebSocket, so they offer the token as the subprotocol
+//! `base64url.bearer.authorization.k8s.io.<token>`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,4 +1,4 @@
-//! The cache's one writer.
+//! The cache's only writer.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use trireme_telemetry::attributes::REVISION;
 use trireme_telemetry::{Cause, Hop, Kind, Parent, SpanExt as _};
 
 use super::definitions::{self, Definitions};
-use super::foreseen::Foreseen;
+use super::pending_writes::PendingWrites;
 use super::resource::Resource;
 use super::slices::Slices;
 use super::{Cache, Head, Slot, Subscribe, Unreadable};
@@ -22,7 +22,7 @@ use crate::contract::Stored;
 use crate::error::Error;
 use crate::storage::codec::{self, Codec};
 use crate::storage::follow::{Feed, key_of};
-use crate::storage::{Sealing, causes, keys};
+use crate::storage::{Encryption, causes, keys};
 
 /// How many steps of the feed are taken before anything is published.
 const BATCH: usize = 256;
@@ -33,14 +33,14 @@ const SWEEP: Duration = Duration::from_secs(30);
 /// Owns the resources. Run it with [`Actor::run`].
 pub(crate) struct Actor {
     root: String,
-    sealing: Sealing,
+    sealing: Encryption,
     resources: HashMap<String, Resource>,
     definitions: Definitions,
     head: watch::Sender<Head>,
     target: i64,
     commands: mpsc::Receiver<Subscribe>,
     feed: mpsc::Receiver<Feed>,
-    foreseen: Foreseen,
+    pending_writes: PendingWrites,
     /// Values whose key a plugin has not told yet, by key.
     locked: BTreeMap<Box<str>, KeyValue>,
     /// How many snapshots were published.
@@ -56,7 +56,7 @@ impl Actor {
         kinds: &Registry,
         unserved: impl IntoIterator<Item = Arc<trireme_kinds::Kind>>,
         root: &str,
-        sealing: Sealing,
+        sealing: Encryption,
         feed: mpsc::Receiver<Feed>,
     ) -> (Cache, Self) {
         let slots: HashMap<String, Arc<Slot>> = codecs(kinds)
@@ -77,7 +77,7 @@ impl Actor {
         let definitions = Definitions::new(kinds, slots);
         let (head, heads) = watch::channel(Head::default());
         let (sender, commands) = mpsc::channel(COMMANDS);
-        let (written, foreseen) = Foreseen::new();
+        let (written, pending_writes) = PendingWrites::new();
         let (slots, kinds) = (definitions.slots(), definitions.kinds());
         let cache = Cache { slots, kinds, head: heads, commands: sender, slices, written };
         let actor = Self {
@@ -90,7 +90,7 @@ impl Actor {
             target: i64::MAX,
             commands,
             feed,
-            foreseen,
+            pending_writes,
             locked: BTreeMap::new(),
             editions: 0,
         };
@@ -114,7 +114,7 @@ impl Actor {
                     if taken == 0 {
                         return;
                     }
-                    self.foreseen.listen();
+                    self.pending_writes.listen();
                     self.sealing.learn(batch.iter().flat_map(Feed::values)).await;
                     self.apply(batch.drain(..));
                 }
@@ -122,7 +122,7 @@ impl Actor {
                 Some(command) = self.commands.recv() => self.subscribe(command),
                 _ = sweep.tick() => {
                     self.resources.values_mut().for_each(Resource::sweep);
-                    self.foreseen.forget();
+                    self.pending_writes.forget();
                 }
             }
         }
@@ -236,7 +236,7 @@ impl Actor {
                 let Some(resource) = self.resources.get_mut(&resource) else { continue };
                 resource.delete(key, revision, cause)
             } else {
-                let own = self.foreseen.take(kv, cause);
+                let own = self.pending_writes.take(kv, cause);
                 let own = own.and_then(|stored| Some((self.resource_of(kv)?, Ok(stored))));
                 let read = own.or_else(|| self.read(kv).map(|(resource, read)| (resource.to_owned(), read)));
                 let Some((resource, read)) = read else {

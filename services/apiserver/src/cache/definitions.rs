@@ -1,7 +1,7 @@
-//! Which kinds are served: the built-in ones, and those that CustomResourceDefinitions define.
+//! Tracks the served kinds: the built-in ones, and those of CustomResourceDefinitions.
 //!
-//! Values may come before their definition (another replica was faster, or this one has just started): they are kept as they are
-//! until it is there.
+//! Objects can arrive before their definition, at startup or from a faster replica. They are held undecoded until it
+//! arrives.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,21 +1,20 @@
-//! The watch cache: every object of the store, encoded once, and what lately happened to it.
+//! The watch cache: every object in the store, encoded once, and the recent events.
 //!
-//! One actor owns it ([`actor`]): it takes the feed in revision order, keeps per resource an ordered map of the newest
-//! versions and a history of events, and hands events to watchers. After each step it publishes immutable snapshots, then
-//! the revision reached, so that a reader who saw revision R finds everything up to R in the snapshots.
-//!
-//! Definitions of custom resources pass by here too: which kinds are served follows from them ([`definitions`]).
+//! One [`actor`] consumes the store's feed in revision order. For each resource it maintains an ordered map of the latest
+//! versions and an event history, and it dispatches events to watchers. After each step it publishes immutable snapshots
+//! and then the revision, so a reader that has seen revision R finds everything up to R. It also tracks the served kinds
+//! ([`definitions`]).
 //!
 //! Invariants:
-//! - events reach a watcher in revision order, each once, none missing: a watcher that can't take one is cut off;
-//! - a revision's events go out when the actor has all of them, one after another;
-//! - what can't be read is not served in an older version: reads that would show it fail, watchers have to list again;
+//! - a watcher receives every event once, in revision order; one that cannot keep up is disconnected;
+//! - a revision's events are dispatched together, once all have arrived;
+//! - an undecodable object is not served in an older version: reads that include it fail, and watchers must list again;
 //! - when a revision is published, its events are in every watcher's channel.
 
 mod actor;
 mod definitions;
-mod foreseen;
 mod ordered;
+mod pending_writes;
 mod reader;
 mod resource;
 mod selection;
@@ -39,7 +38,7 @@ pub(crate) use ordered::Ordered;
 pub(crate) use reader::CacheReader;
 pub(crate) use selection::{Change, Selection, Shards};
 
-use self::foreseen::{LARGEST, Written};
+use self::pending_writes::{LARGEST, Written};
 use self::slices::Slices;
 use crate::contract::Stored;
 use crate::error::Error;

@@ -1,9 +1,7 @@
-//! An ordered map of objects whose clones are cheap and never change: what the cache publishes.
+//! A persistent ordered map of objects, which the cache publishes as snapshots.
 //!
-//! Two levels: a list of chunks, each a sorted list of objects. A change copies one chunk and, when a snapshot still holds
-//! it, the list of chunks.
-//!
-//! The same map finds objects by a field: then its values come first in the order, and keys decide among those with the same.
+//! It is a list of sorted chunks. A change copies one chunk and, if a snapshot still shares it, the list. The same map
+//! serves as a field index, ordered by value and then by key.
 
 use std::sync::Arc;
 
@@ -14,7 +12,7 @@ const FULL: usize = 256;
 
 type Chunk = Arc<Vec<Arc<Stored>>>;
 /// Where an object is: the value of the field, which is empty without one, and its key.
-type Place<'a> = (&'a str, &'a str);
+type SortKey<'a> = (&'a str, &'a str);
 
 /// Objects by key.
 #[derive(Debug, Clone, Default)]
@@ -108,7 +106,7 @@ impl Ordered {
         }
     }
 
-    fn take(&mut self, from: Place<'_>) -> Option<Arc<Stored>> {
+    fn take(&mut self, from: SortKey<'_>) -> Option<Arc<Stored>> {
         let field = self.field;
         let index = self.chunk_of(from)?;
         let at = self.chunks[index].binary_search_by(|other| place(field, other).cmp(&from)).ok()?;
@@ -153,7 +151,7 @@ impl Ordered {
     }
 
     /// The chunk that holds a place, or would; None when there are no chunks.
-    fn chunk_of(&self, sought: Place<'_>) -> Option<usize> {
+    fn chunk_of(&self, sought: SortKey<'_>) -> Option<usize> {
         if self.chunks.is_empty() {
             return None;
         }
@@ -162,7 +160,7 @@ impl Ordered {
     }
 }
 
-fn place<'a>(field: Option<&str>, item: &'a Stored) -> Place<'a> {
+fn place<'a>(field: Option<&str>, item: &'a Stored) -> SortKey<'a> {
     (field.map_or("", |field| item.field(field)), &item.key)
 }
 

@@ -1,4 +1,4 @@
-//! The cache as authorization, admission and duties see it.
+//! The cache's read interface for authorization, admission and bootstrap controllers.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What the actor keeps of one resource.
+//! The cached state of one resource.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a list or a watch selects, and what an event is to it.
+//! The selectors of a list or watch, and how an event appears through them.
 
 use std::sync::Arc;
 

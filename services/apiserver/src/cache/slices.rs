@@ -1,5 +1,4 @@
-//! EndpointSlices by the Service that they belong to: whoever is on the way to a Service looks for its own, and those who call webhooks
-//! or ask a proxy do so at each request.
+//! Indexes EndpointSlices by Service, for webhook calls and proxied requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;

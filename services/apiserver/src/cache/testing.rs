@@ -1,4 +1,4 @@
-//! Objects for this module's tests.
+//! Fixtures for the cache's tests.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Who watches a resource, found by what an event is about.
+//! Indexes a resource's watchers, so that an event is offered only to those that it may match.
 //!
-//! With a kubelet on each of 5,000 nodes a change of a Pod concerns one of them: the others are not even looked at.
-//! Where a watcher is found only says that an event may concern it; its selection decides.
+//! With 5,000 kubelets, a Pod's change reaches one watcher without visiting the others. The index only narrows the
+//! candidates; each watcher's selection decides.
 
 use std::collections::HashMap;
 use std::sync::Arc;

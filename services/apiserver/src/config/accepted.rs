@@ -1,4 +1,4 @@
-//! Flags of kube-apiserver that change nothing here. Either what they ask for is so in any case, or nobody is worse off without it.
+//! Flags of kube-apiserver that are accepted without effect, because the behavior is always on or its absence is harmless.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The flags of the audit.
+//! Audit flags.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -108,7 +108,7 @@ pub(crate) enum Mode {
 
 /// How events leave by one way.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Manner {
+pub(crate) struct BackendOptions {
     /// Whether answers wait.
     pub(crate) mode: Mode,
     /// How many events may wait in the mode [`Mode::Batch`].
@@ -146,9 +146,9 @@ impl AuditArgs {
     }
 
     /// How events go to the log.
-    pub(crate) fn log(&self) -> Result<Manner, String> {
+    pub(crate) fn log(&self) -> Result<BackendOptions, String> {
         let throttle = (self.audit_log_batch_throttle_qps, self.audit_log_batch_throttle_burst);
-        let manner = Manner {
+        let manner = BackendOptions {
             mode: self.audit_log_mode,
             buffer: self.audit_log_batch_buffer_size,
             batch: self.audit_log_batch_max_size,
@@ -161,9 +161,9 @@ impl AuditArgs {
     }
 
     /// How events go to the webhook.
-    pub(crate) fn webhook(&self) -> Result<Manner, String> {
+    pub(crate) fn webhook(&self) -> Result<BackendOptions, String> {
         let throttle = (self.audit_webhook_batch_throttle_qps, self.audit_webhook_batch_throttle_burst);
-        let manner = Manner {
+        let manner = BackendOptions {
             mode: self.audit_webhook_mode,
             buffer: self.audit_webhook_batch_buffer_size,
             batch: self.audit_webhook_batch_max_size,
@@ -177,7 +177,7 @@ impl AuditArgs {
 }
 
 /// Refuses numbers that mean nothing.
-fn check(name: &str, manner: &Manner, (event, batch): (usize, usize)) -> Result<(), String> {
+fn check(name: &str, manner: &BackendOptions, (event, batch): (usize, usize)) -> Result<(), String> {
     let positive = |what: &str, value: f64| match value > 0.0 {
         true => Ok(()),
         false => Err(format!("invalid audit batch {name} {what} {value}, must be a positive number")),

@@ -1,4 +1,4 @@
-//! The flags of authorization.
+//! Authorization flags.
 
 use std::path::PathBuf;
 use std::time::Duration;

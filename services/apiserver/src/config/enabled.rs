@@ -1,4 +1,4 @@
-//! The flags that say which features and which built-in APIs there are.
+//! Flags that enable features and built-in APIs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The feature gates of Kubernetes 1.37: `--feature-gates` takes those that kube-apiserver knows, with the values that are so here.
+//! The feature gates of Kubernetes 1.37. `--feature-gates` accepts each with the value that Trireme implements.
 
 use trireme_machinery::go::quote;
 

@@ -1,4 +1,4 @@
-//! The flags that say who else knows whose a token is.
+//! Flags of external token authenticators.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Who asks, under which trace and claim, and until when.
+//! A request's user, trace, shard lease and deadline.
 
 use std::borrow::Cow;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! What a request shows of who asks, and what it proves.
+//! A request's credentials, and the result of authenticating them.
 
 use std::fmt;
 

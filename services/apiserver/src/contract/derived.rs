@@ -1,4 +1,4 @@
-//! What is made of the cache's objects and asked for more often than they change.
+//! Values that are computed from cached objects and read more often than they change.
 
 use std::sync::Arc;
 

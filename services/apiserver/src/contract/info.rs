@@ -1,4 +1,4 @@
-//! What a request is about, read from its method and path alone.
+//! The verb and target of a request, parsed from its method and path.
 
 use std::fmt;
 

@@ -1,16 +1,6 @@
-//! What the modules of this server say to each other: requests and who asks, objects as they are kept, and who reads and
-//! writes them.
+//! The types and traits that the server's modules share: requests, users, stored objects, and their readers and writers.
 //!
-//! Data and traits alone. None of it imports a module that does something, so that all of them can import it.
-//!
-//! | module | what it is |
-//! |---|---|
-//! | [`request`], [`info`] | a request as a door hands it in, and what its path says |
-//! | [`credentials`], [`user`] | what a request shows of who asks, and who that is |
-//! | [`context`], [`trace`], [`record`], [`warnings`] | what belongs to a request from the door to the audit |
-//! | [`stored`] | an object as the watch cache keeps it |
-//! | [`objects`] | who reads objects, who writes them, and what goes along |
-//! | [`derived`] | what is made of many objects |
+//! It imports no other module of the server, so all of them can import it.
 
 pub(crate) mod context;
 pub(crate) mod credentials;

@@ -1,4 +1,4 @@
-//! What the rest of the API server (authorization, admission, duties, subresources) sees of objects.
+//! The traits through which authorization, admission, bootstrap controllers and subresources access objects.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! How a request is recorded, and what records its end.
+//! The audit state of a request.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! A request as a door hands it in, and what is answered beside the API's objects.
+//! A request as a listener passes it to the pipeline, and responses that are not API objects.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! An object as the watch cache keeps it: encoded once, served many times.
+//! An object in the watch cache: encoded once, served many times.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +24,7 @@ pub(crate) struct TypeMeta {
 /// What of an object's metadata is asked for at every request of a client or a worker.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Glance {
+pub(crate) struct Summary {
     /// When it may go; None while nobody asked for its deletion.
     pub(crate) deletion_timestamp: Option<Timestamp>,
     /// Its annotations.
@@ -81,10 +81,10 @@ impl Stored {
     }
 
     /// A part of its metadata, without a parse of the whole.
-    pub(crate) fn glance(&self) -> Glance {
+    pub(crate) fn glance(&self) -> Summary {
         #[derive(Default, Deserialize)]
         struct Object {
-            metadata: Glance,
+            metadata: Summary,
         }
         serde_json::from_slice::<Object>(&self.body).unwrap_or_default().metadata
     }

@@ -1,4 +1,4 @@
-//! A request's place in a trace.
+//! A request's trace context.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,4 @@
-//! An identity, and the names that Kubernetes reserves.
+//! A user, and the names that Kubernetes reserves.
 
 use std::collections::BTreeMap;
 

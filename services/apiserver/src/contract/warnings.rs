@@ -1,5 +1,4 @@
-//! The warnings of a request. They travel as headers, of which clients and proxies take only so many: the limits are those of
-//! upstream's `filters.WithWarningRecorder`.
+//! A request's warnings. They are sent as headers, within the limits of upstream's `filters.WithWarningRecorder`.
 
 use std::collections::HashSet;
 

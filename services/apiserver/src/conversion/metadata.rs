@@ -1,4 +1,4 @@
-//! What a conversion may change of an object's metadata: its labels and its annotations.
+//! Restricts a conversion's changes of metadata to labels and annotations.
 
 use serde_json::{Map, Value};
 use trireme_kinds::metadata;

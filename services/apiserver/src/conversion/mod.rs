@@ -1,7 +1,7 @@
-//! Objects from one version of their kind into another.
+//! Converts objects between the versions of their kind.
 //!
-//! Built-in kinds know how. The versions of a custom resource differ in nothing but their names and their schemas, or its
-//! definition names a webhook that knows ([`review`]).
+//! Built-in kinds have conversion functions. A custom resource either only changes its `apiVersion`, or is converted by its
+//! definition's webhook ([`review`]).
 
 mod metadata;
 mod review;
@@ -13,7 +13,7 @@ use trireme_machinery::meta;
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::{Reason, Status};
 
-use crate::webhooks::client::PATIENCE;
+use crate::webhooks::client::TIMEOUT;
 use crate::webhooks::{Clients, Target};
 
 /// Whether objects of a kind are converted by a webhook.
@@ -87,7 +87,7 @@ impl Converter {
                 .start(),
             None => tracing::Span::none(),
         };
-        let answer = self.clients.post(&target, question.body.clone(), Instant::now() + PATIENCE, false);
+        let answer = self.clients.post(&target, question.body.clone(), Instant::now() + TIMEOUT, false);
         let answer =
             tracing::Instrument::instrument(answer, span).await.map_err(|why| failed(format!("failed: {why}")))?;
         let converted = question.verify(answer).map_err(|why| failed(format!("failed: {why}")))?;

@@ -1,4 +1,4 @@
-//! ConversionReview: what a webhook is asked, and whether its answer is one.
+//! Builds a ConversionReview and validates the response.
 
 use bytes::Bytes;
 use serde::Deserialize;

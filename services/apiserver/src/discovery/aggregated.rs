@@ -1,4 +1,4 @@
-//! Everything in one document: `apidiscovery.k8s.io/v2`.
+//! Aggregated discovery: `apidiscovery.k8s.io/v2`.
 
 use serde_json::{Value, json};
 use trireme_kinds::{Kind, Registry};

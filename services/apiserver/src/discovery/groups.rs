@@ -1,4 +1,4 @@
-//! The groups that are served, in the order in which clients list them; the first that knows a name wins.
+//! The served groups, in priority order.
 
 use std::cmp::Reverse;
 

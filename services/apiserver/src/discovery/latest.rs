@@ -1,4 +1,4 @@
-//! The documents of the kinds that are served now.
+//! The discovery documents of the currently served kinds.
 
 use std::sync::Arc;
 

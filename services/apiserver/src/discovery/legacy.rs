@@ -1,4 +1,4 @@
-//! The documents of old: one for each group and version.
+//! Unaggregated discovery, with one document per group and version.
 
 use serde_json::{Map, Value, json};
 use trireme_kinds::{Kind, Registry};

@@ -1,7 +1,6 @@
-//! What is served: `/api`, `/apis`, the resources of every group and version, and the same in one document.
+//! Discovery: `/api`, `/apis`, and the resources of every group and version.
 //!
-//! Documents are made once from a [`Registry`] and kept, each with its hash as `ETag`. A new set of kinds (a
-//! CustomResourceDefinition) makes new ones.
+//! Documents are generated from a [`Registry`] and cached with their hash as `ETag`, until the set of kinds changes.
 
 mod aggregated;
 mod groups;

@@ -1,4 +1,4 @@
-//! `/`: every path that answers, and the names of the health checks.
+//! `/`: all served paths, including the health checks.
 
 use trireme_kinds::Registry;
 use trireme_machinery::gvk;

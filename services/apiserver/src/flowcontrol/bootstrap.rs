@@ -1,7 +1,4 @@
-//! The priority levels and flow schemas that a cluster begins with.
-//!
-//! Two of each are mandatory; [`crate::duties::flow_control`] keeps them as they are here, and the others as long as their
-//! annotation says so.
+//! The default priority levels and flow schemas, which [`crate::controllers::flow_control`] maintains.
 
 use serde_json::{Value, json};
 use trireme_machinery::meta;

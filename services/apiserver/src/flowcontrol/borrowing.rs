@@ -1,4 +1,4 @@
-//! Seats that busy priority levels have from idle ones.
+//! Lends the seats of idle priority levels to busy ones.
 
 /// A target is never less: every level gets a part of what is over.
 const LEAST_TARGET: f64 = 0.001;

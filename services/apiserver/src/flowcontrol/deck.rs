@@ -1,6 +1,6 @@
-//! Shuffle sharding: which few of many queues a flow may use.
+//! Shuffle sharding: deals each flow a hand of queues.
 //!
-//! Two flows share all queues of their hands only by rare chance, so one that fills its own leaves every other flow a queue.
+//! Two flows rarely have the same hand, so a flow that fills its queues leaves the others at least one.
 
 /// The largest hand: with more cards the hash would not tell hands apart any more, which validation refuses.
 const LARGEST: usize = 15;

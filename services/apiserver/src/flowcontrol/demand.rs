@@ -1,4 +1,4 @@
-//! How many seats a priority level could use: a figure over time, and what is made of it every few seconds.
+//! Tracks and smooths a priority level's demand for seats.
 
 use std::time::Duration;
 

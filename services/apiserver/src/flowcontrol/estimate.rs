@@ -1,4 +1,4 @@
-//! How many seats a request costs, guessed before it is served: lists by what they hold in memory, writes by who watches.
+//! Estimates a request's seats: a list's from its memory, and a write's from its watchers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A priority level at work: its queues behind a lock that is held for moments, and requests that wait for their seats.
+//! A running priority level: its queues behind a briefly held lock, and the requests that wait for seats.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -43,7 +43,7 @@ struct Counted {
 
 /// A request that waits, for whoever looks at the queues.
 #[derive(Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct WaitingRequest {
     /// The FlowSchema that it is of.
     pub(super) schema: String,
     /// What tells its flow from others of the schema.
@@ -55,13 +55,13 @@ pub(super) struct Asked {
 
 /// Who waits for a seat, and how it is told.
 #[derive(Debug)]
-pub(super) struct Guest {
-    pub(super) asked: Asked,
+pub(super) struct WaitHandle {
+    pub(super) asked: WaitingRequest,
     seat: oneshot::Sender<Seat>,
 }
 
 struct State {
-    queues: Queues<Guest>,
+    queues: Queues<WaitHandle>,
     /// Whether a task waits for the next seat that stops lingering.
     alarmed: bool,
 }
@@ -81,7 +81,7 @@ struct Waiting<'l> {
     seat: oneshot::Receiver<Seat>,
 }
 
-impl Waiter for Guest {
+impl Waiter for WaitHandle {
     fn seated(self, seat: Seat) {
         // Who does not wait any more has taken his ticket out before, under the same lock.
         let _ = self.seat.send(seat);
@@ -127,7 +127,7 @@ impl Level {
     }
 
     /// Looks at its queues.
-    pub(super) fn look<R>(&self, see: impl FnOnce(&Queues<Guest>) -> R) -> R {
+    pub(super) fn look<R>(&self, see: impl FnOnce(&Queues<WaitHandle>) -> R) -> R {
         see(&self.state.lock().queues)
     }
 
@@ -156,7 +156,7 @@ impl Level {
         hash: u64,
         cost: Cost,
         until: Instant,
-        asked: impl FnOnce() -> Asked,
+        asked: impl FnOnce() -> WaitingRequest,
         waits: impl FnOnce() -> W,
     ) -> Result<(Seat, Duration), Refusal> {
         let (mut seat, mut came) = (None, Duration::ZERO);
@@ -165,7 +165,7 @@ impl Level {
             queues.arrive(now, hash, cost, || {
                 let (sender, receiver) = oneshot::channel();
                 seat = Some(receiver);
-                Guest { asked: asked(), seat: sender }
+                WaitHandle { asked: asked(), seat: sender }
             })
         });
         let count = |what: &AtomicUsize| _ = what.fetch_add(1, Ordering::Relaxed);
@@ -207,7 +207,7 @@ impl Level {
     }
 
     /// Does something to the queues, and sees to it that time is told to pass when somebody waits for it.
-    fn with<R>(self: &Arc<Self>, act: impl FnOnce(&mut Queues<Guest>, Duration) -> R) -> R {
+    fn with<R>(self: &Arc<Self>, act: impl FnOnce(&mut Queues<WaitHandle>, Duration) -> R) -> R {
         let mut state = self.state.lock();
         let result = act(&mut state.queues, self.begun.elapsed());
         let alarm = state.queues.alarm().filter(|_| !state.alarmed);
@@ -264,7 +264,8 @@ mod tests {
     }
 
     async fn sit(level: &Arc<Level>, patience: u64) -> Result<Seat, Refusal> {
-        let seat = level.sit(0, ONE, Instant::now() + Duration::from_secs(patience), Asked::default, || ()).await;
+        let seat =
+            level.sit(0, ONE, Instant::now() + Duration::from_secs(patience), WaitingRequest::default, || ()).await;
         seat.map(|(seat, _)| seat)
     }
 
@@ -315,7 +316,7 @@ mod tests {
         let level = level(1);
         let cost = Cost { seats: 1, after: 1, lingers: Duration::from_secs(2) };
         let begun = Instant::now();
-        let (seat, _) = level.sit(0, cost, begun, Asked::default, || ()).await.unwrap();
+        let (seat, _) = level.sit(0, cost, begun, WaitingRequest::default, || ()).await.unwrap();
         level.stand_up(seat);
         sit(&level, 60).await.unwrap();
         assert!((2.0..2.1).contains(&begun.elapsed().as_secs_f64()), "{:?}", begun.elapsed());

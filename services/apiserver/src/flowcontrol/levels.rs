@@ -1,23 +1,23 @@
-//! The priority levels that there are, and how many of the server's seats each has.
+//! Divides the server's seats among the priority levels.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::borrowing::{Claim, divide};
+use super::debug::Shown;
 use super::demand::Smoothed;
 use super::level::Level;
-use super::pages::Shown;
-use super::terms::{LevelSpec, Object};
+use super::specs::{LevelSpec, Object};
 
 /// All levels.
 pub(super) struct Levels {
     /// The server's seats.
     seats: usize,
-    kept: BTreeMap<String, Kept>,
+    kept: BTreeMap<String, LevelSeats>,
 }
 
 /// A level, and its seats.
-pub(super) struct Kept {
+pub(super) struct LevelSeats {
     pub(super) level: Arc<Level>,
     pub(super) object: Object<LevelSpec>,
     /// Whether there is such an object still. Without, the level stays until its last request is done.
@@ -39,7 +39,7 @@ impl Levels {
         Self { seats, kept: BTreeMap::new() }
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&Kept> {
+    pub(super) fn get(&self, name: &str) -> Option<&LevelSeats> {
         self.kept.get(name)
     }
 
@@ -59,11 +59,11 @@ impl Levels {
         for object in objects {
             match self.kept.get_mut(&object.name) {
                 Some(kept) => (kept.object, kept.wanted) = (object, true),
-                None => _ = self.kept.insert(object.name.clone(), Kept::new(object)),
+                None => _ = self.kept.insert(object.name.clone(), LevelSeats::new(object)),
             }
         }
         self.kept.retain(|_, kept| kept.wanted || !kept.level.is_idle());
-        let shares = |kept: &Kept| f64::from(kept.object.spec.shares().nominal_concurrency_shares);
+        let shares = |kept: &LevelSeats| f64::from(kept.object.spec.shares().nominal_concurrency_shares);
         let all: f64 = self.kept.values().map(shares).sum();
         for kept in self.kept.values_mut() {
             let part = if all > 0.0 { shares(kept) / all } else { 0.0 };
@@ -105,7 +105,7 @@ impl Levels {
 
 // === impl Kept ===
 
-impl Kept {
+impl LevelSeats {
     fn new(object: Object<LevelSpec>) -> Self {
         Self {
             level: Level::new(&object.name, object.spec.rule(), 0),
@@ -164,7 +164,7 @@ mod tests {
     use tokio::time::{Instant, advance};
 
     use super::*;
-    use crate::flowcontrol::level::Asked;
+    use crate::flowcontrol::level::WaitingRequest;
     use crate::flowcontrol::queue::Cost;
 
     fn level(name: &str, limited: &serde_json::Value) -> Object<LevelSpec> {
@@ -198,7 +198,7 @@ mod tests {
                     let level = level.clone();
                     asking.push(tokio::spawn(async move {
                         let until = Instant::now() + Duration::from_secs(3600);
-                        level.sit(hash, Cost::seats(1), until, Asked::default, || ()).await.is_ok()
+                        level.sit(hash, Cost::seats(1), until, WaitingRequest::default, || ()).await.is_ok()
                     }));
                 }
             }
@@ -218,7 +218,7 @@ mod tests {
         let mut levels = Levels::new(24);
         levels.set(vec![level("a", &queuing(0, 0)), level("b", &queuing(0, 0))]);
         let busy = levels.kept["a"].level.clone();
-        let (seat, _) = busy.sit(0, Cost::seats(1), Instant::now(), Asked::default, || ()).await.unwrap();
+        let (seat, _) = busy.sit(0, Cost::seats(1), Instant::now(), WaitingRequest::default, || ()).await.unwrap();
         levels.set(vec![level("b", &queuing(0, 0))]);
         assert!(levels.has_leftovers() && levels.get("a").is_some());
         busy.stand_up(seat);

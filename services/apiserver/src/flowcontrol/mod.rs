@@ -1,34 +1,21 @@
-//! API Priority and Fairness: who is served first when more ask than can be served.
+//! API Priority and Fairness.
 //!
-//! The FlowSchemas tell which priority level a request belongs to and which flow it is of. Each level has a part of the
-//! server's seats; within it, flows get what is fair. A request takes its seats before it is authorized and gives them back
-//! when it is done; one that finds none waits in a queue, and is refused when that is full or the wait gets too long.
+//! FlowSchemas assign each request to a priority level and a flow. Each level has a share of the server's seats and divides
+//! it fairly among its flows. A request takes its seats before authorization and returns them when it finishes. If none are
+//! free it is queued, and it is rejected when the queue is full or the wait is too long.
 //!
-//! | module | what it is |
-//! |---|---|
-//! | [`terms`], [`rules`] | what the two kinds of objects say, and which requests they are for |
-//! | [`schema`] | a FlowSchema at work, with its figures in metrics |
-//! | [`level`], [`levels`] | priority levels at work: requests that wait for seats, and get them |
-//! | [`queues`], [`queue`], [`deck`] | fair queuing, pure |
-//! | [`estimate`], [`watches`] | how many seats a request costs |
-//! | [`demand`], [`borrowing`] | seats that busy levels have from idle ones |
-//! | [`retry`] | when those may come again who were refused |
-//! | [`keeper`] | the actor that makes all of it what the objects say |
-//! | [`bootstrap`] | the levels and schemas that a cluster begins with |
-//! | [`pages`] | who waits where, for people |
-//!
-//! Invariants: who asks reads the schemas as one immutable list, which the keeper alone replaces; a level's lock is held for
-//! moments, never over an await; a request that goes away at any point leaves no seat taken and no place in a queue.
+//! Invariants: requests read the schemas as one immutable list, which only the [`controller`] replaces; a level's lock is never
+//! held across an await; a cancelled request leaves no seat or queue entry behind.
 
 pub(crate) mod bootstrap;
 mod borrowing;
+mod controller;
+mod debug;
 mod deck;
 mod demand;
 mod estimate;
-mod keeper;
 mod level;
 mod levels;
-mod pages;
 mod queue;
 mod queues;
 mod retry;
@@ -36,7 +23,7 @@ mod rules;
 mod schema;
 #[cfg(test)]
 mod simulation;
-mod terms;
+mod specs;
 mod watches;
 
 use std::sync::Arc;
@@ -45,15 +32,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
-pub(crate) use keeper::Keeper;
-pub(crate) use pages::Pages;
+pub(crate) use controller::Controller;
+pub(crate) use debug::Pages;
 pub(crate) use schema::{Schema, Seats};
 pub(crate) use watches::Watching;
 
 use crate::cache::Cache;
 use crate::contract::{Request, RequestInfo, UserInfo};
+use debug::Shown;
 use estimate::Stock;
-use pages::Shown;
 use queue::Cost;
 use watches::Watches;
 

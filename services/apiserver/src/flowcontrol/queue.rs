@@ -1,4 +1,4 @@
-//! One queue of a priority level, and what its requests cost.
+//! One queue of a priority level, and the cost of its requests.
 
 use std::collections::VecDeque;
 use std::time::Duration;

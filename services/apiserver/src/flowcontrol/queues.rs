@@ -1,13 +1,13 @@
-//! Who of a priority level is served next: fair queuing, as Kubernetes' queue sets do it.
+//! Fair queuing within a priority level, as in Kubernetes' queue sets.
 //!
-//! Flows are dealt a hand of queues, a request goes into the least laden of its flow's. All queues with requests make the same
-//! progress in seats times time; each stands where its next request would begin if that were all there is, and the
-//! request that would end first is served first. What a request will take is guessed, and corrected when it is done.
+//! A request joins the shortest queue of its flow's hand. All non-empty queues advance equally in seat-seconds, and the
+//! request with the earliest virtual finish time is dispatched first. Its duration is estimated, and corrected when it
+//! finishes.
 //!
-//! Pure: the time is the one that is handed in, counted from the level's beginning. Invariants:
-//! - seats in use are those of requests that run or linger; each is given back once;
-//! - a request that waits is in exactly one queue until it is seated or leaves;
-//! - nobody waits while there is room for who is next.
+//! The module is pure: callers pass in the time since the level was created. Invariants:
+//! - the seats in use belong to executing or lingering requests, and each is returned once;
+//! - a waiting request is in exactly one queue until it is dispatched or cancelled;
+//! - the next request never waits while there are enough seats for it.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,4 +1,4 @@
-//! How long a client that was refused should stay away: longer the more were refused lately.
+//! Computes `Retry-After`, which grows with the number of recent rejections.
 
 use std::collections::VecDeque;
 
@@ -10,11 +10,11 @@ const LONGEST: i32 = 32;
 /// What a priority level tells those whom it refuses.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
-    state: Mutex<Lately>,
+    state: Mutex<RecentRejections>,
 }
 
 #[derive(Debug)]
-struct Lately {
+struct RecentRejections {
     /// Refusals of a second, by second.
     refused: VecDeque<(i64, i32)>,
     pause: i32,
@@ -22,7 +22,7 @@ struct Lately {
     raised: i64,
 }
 
-impl Default for Lately {
+impl Default for RecentRejections {
     fn default() -> Self {
         Self { refused: VecDeque::new(), pause: 1, raised: i64::MIN / 2 }
     }
@@ -45,7 +45,7 @@ impl Retry {
     }
 }
 
-impl Lately {
+impl RecentRejections {
     /// Looks at the seconds before this one: doubles the pause if many were refused in as many seconds, and shortens it by
     /// one if few were.
     fn begin(&mut self, now: i64) {

@@ -1,4 +1,4 @@
-//! Which requests a FlowSchema is for.
+//! Matches requests against a FlowSchema's rules.
 
 use serde::Deserialize;
 

@@ -1,4 +1,4 @@
-//! A FlowSchema at work.
+//! A running FlowSchema and its metrics.
 
 use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
@@ -9,11 +9,11 @@ use jiff::Timestamp;
 use metrics::{Counter, Gauge, Histogram};
 use tokio::time::Instant;
 
-use super::level::{Asked, Level, Refusal};
+use super::level::{Level, Refusal, WaitingRequest};
 use super::queue::Cost;
 use super::queues::Seat;
 use super::rules::Rule;
-use super::terms::Method;
+use super::specs::Method;
 use crate::contract::context::FlowIds;
 use crate::contract::{RequestInfo, UserInfo};
 
@@ -29,11 +29,11 @@ pub(crate) struct Schema {
     pub(super) most_of_one: Option<usize>,
     pub(super) level: Arc<Level>,
     pub(super) hasher: RandomState,
-    pub(super) figures: Figures,
+    pub(super) figures: SchemaMetrics,
 }
 
 /// What metrics tell of the requests of a schema. Times have no figure before there was one.
-pub(super) struct Figures {
+pub(super) struct SchemaMetrics {
     level: String,
     schema: String,
     dispatched: Counter,
@@ -55,7 +55,7 @@ pub(crate) struct Seats {
 
 /// A request that waits, in metrics.
 struct Queued<'f> {
-    figures: &'f Figures,
+    figures: &'f SchemaMetrics,
     seats: f64,
 }
 
@@ -82,7 +82,7 @@ impl Schema {
         };
         // Nobody outside can tell which names share queues: the hasher is this process's own.
         let hash = if self.exempt { 0 } else { self.hasher.hash_one((&*self.name, flow)) };
-        let asked = || Asked {
+        let asked = || WaitingRequest {
             schema: self.name.clone(),
             flow: flow.to_owned(),
             user: user.name.clone(),
@@ -110,7 +110,7 @@ impl fmt::Debug for Schema {
 
 // === impl Figures ===
 
-impl Figures {
+impl SchemaMetrics {
     pub(super) fn new(level: &str, schema: &str) -> Self {
         let labels = [("priority_level", level.to_owned()), ("flow_schema", schema.to_owned())];
         Self {

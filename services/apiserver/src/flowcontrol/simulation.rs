@@ -1,5 +1,4 @@
-//! The scenarios that upstream tests its queue sets with, on a clock of their own: what each client gets on average is what is
-//! fair, as far from it as upstream allows.
+//! Runs the scenarios of upstream's queue set tests on a simulated clock, with upstream's tolerances for fairness.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! How many watches a write is told to.
+//! Counts the watches that a write notifies.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};

@@ -1,4 +1,4 @@
-//! Between the messages of the door and the pipeline's own.
+//! Converts between gRPC messages and the pipeline's types.
 
 use std::sync::Arc;
 

@@ -1,11 +1,10 @@
-//! The gRPC door: Kubernetes verbs on resources over mutual TLS, for the components of the cluster.
+//! The gRPC endpoint: Kubernetes verbs over mutual TLS, for the cluster's components.
 //!
-//! It shares the pipeline with the REST door. Objects travel as Kubernetes JSON, as the cache has them; each comes with
-//! its revision and its cause.
+//! It shares the pipeline with the REST endpoint. Objects travel as the cache's JSON, each with its revision and its cause.
 
 mod convert;
 mod selections;
 mod server;
 mod watch;
 
-pub(crate) use server::Door;
+pub(crate) use server::Listener;

@@ -1,4 +1,4 @@
-//! The selections of one stream, by the ids that its client gives them.
+//! The selections of one stream, by their client-assigned IDs.
 
 use std::collections::HashMap;
 

@@ -35,7 +35,7 @@ const LIFE: Duration = Duration::from_secs(3600);
 const LIVES: usize = 8;
 
 /// The door.
-pub(crate) struct Door {
+pub(crate) struct Listener {
     /// Where it is.
     pub(crate) address: SocketAddr,
     engine: Engine,
@@ -50,7 +50,7 @@ struct Service {
 
 // === impl Door ===
 
-impl Door {
+impl Listener {
     /// A door over a listener.
     pub(crate) fn new(engine: Engine, listener: TcpListener, tls: Arc<ServerConfig>) -> std::io::Result<Self> {
         Ok(Self { address: listener.local_addr()?, engine, listener, tls })
@@ -59,7 +59,7 @@ impl Door {
     /// Serves until `shutdown`.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), tonic::transport::Error> {
         let mut incoming = tls::incoming(self.listener, Some(self.tls));
-        let (doors, inboxes): (Vec<_>, Vec<_>) = (0..LIVES).map(|_| mpsc::channel(1)).unzip();
+        let (listeners, inboxes): (Vec<_>, Vec<_>) = (0..LIVES).map(|_| mpsc::channel(1)).unzip();
         let servers = lives().into_iter().zip(inboxes).map(|(life, inbox)| {
             let service = ResourcesServer::new(Service { engine: self.engine.clone(), shutdown: shutdown.clone() })
                 .max_decoding_message_size(MAX_REQUEST)
@@ -75,7 +75,7 @@ impl Door {
                 .serve_with_incoming_shutdown(ReceiverStream::new(inbox), shutdown.clone().cancelled_owned())
         });
         let spread = async {
-            for door in doors.iter().cycle() {
+            for door in listeners.iter().cycle() {
                 let Some(connection) = incoming.next().await else { break };
                 // A server that has ended takes no more.
                 let _ = door.send(connection).await;

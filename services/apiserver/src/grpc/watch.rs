@@ -1,4 +1,4 @@
-//! Many watches on one stream.
+//! Multiplexes many watches on one stream.
 
 use std::panic::AssertUnwindSafe;
 

@@ -1,4 +1,4 @@
-//! Kinds that come as bodies and answers of subresources, and that no resource has.
+//! Kinds that occur only in the requests and responses of subresources.
 
 use std::sync::Arc;
 

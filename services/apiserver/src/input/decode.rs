@@ -1,4 +1,4 @@
-//! Bodies into objects.
+//! Decodes request bodies.
 
 use serde_json::Value;
 use trireme_kinds::{Empties, Kind, Registry};
@@ -9,7 +9,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{Error, go, tree};
 
 use super::options::{Validation, WriteOptions, media_type};
-use super::{extent, text, wording};
+use super::{extent, revision_data, text};
 use crate::contract::{Context, Request};
 
 /// What a body of an object may come as.
@@ -53,7 +53,7 @@ pub(crate) fn object(
         Validation::Strict | Validation::Ignore => {}
     }
     complete(context, kind, &mut value, empties);
-    if let Some(data) = wording::of(kind, &request.body) {
+    if let Some(data) = revision_data::of(kind, &request.body) {
         context.worded(data);
     }
     context.brings(&value);

@@ -1,4 +1,4 @@
-//! The DeleteOptions in a body, decoded as strictly as upstream does: what is none must delete nothing.
+//! Decodes DeleteOptions from a body as strictly as upstream, so that a malformed body deletes nothing.
 
 use serde_json::Value;
 use trireme_kinds::Registry;

@@ -1,4 +1,4 @@
-//! The options of a delete, out of its body or its query, checked as upstream's `ValidateDeleteOptions` does.
+//! Reads and validates the options of a delete, from its body or its query.
 
 use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};

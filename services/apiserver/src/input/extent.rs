@@ -1,7 +1,7 @@
-//! How far a value extends: in depth, in the length of its paths, and in the number of objects in its lists.
+//! Limits a value's depth, its path lengths and the number of objects in its lists.
 //!
-//! Errors, warnings and conflicts name each field by its whole path, so a body of many fields below one long key would make
-//! gigabytes of them. Upstream has no bound on that.
+//! Errors, warnings and conflicts name each field by its full path, so many fields below one long key would produce
+//! gigabytes of messages. Upstream has no such limit.
 
 use serde_json::Value;
 use trireme_machinery::status::Status;

@@ -1,4 +1,4 @@
-//! The options of reads and writes, out of the query, checked in Kubernetes' words.
+//! Parses and validates the query options of reads and writes.
 
 use std::time::Duration;
 

@@ -1,6 +1,4 @@
-//! A Swagger 2.0 document as OpenAPI 3.0, for servers that have none of these themselves.
-//!
-//! What stands where: a body is no parameter any more, and media types are said of each body instead of an operation.
+//! Converts Swagger 2.0 to OpenAPI 3.0, for extension API servers that publish only the former.
 
 use serde_json::{Map, Value, json};
 

@@ -1,7 +1,7 @@
-//! Custom resources: the schema that a definition gives its objects, as it is published.
+//! The published schemas of custom resources.
 //!
-//! It stands there as it was written, with what all objects of Kubernetes have. Swagger 2.0 can't say all of it, and kubectl
-//! refuses good objects over some of what it could: that is left out.
+//! A definition's schema is published as written, with the standard metadata fields. The Swagger 2.0 form omits what that
+//! format cannot express, and what would make kubectl reject valid objects.
 
 use serde_json::{Map, Value, json};
 use trireme_kinds::Kind;

@@ -1,4 +1,4 @@
-//! Schemas, and what Kubernetes 1.37 makes of them (`builder_test.go` of its apiextensions-apiserver).
+//! Schemas and their published forms in Kubernetes 1.37 (`builder_test.go` of apiextensions-apiserver).
 
 use trireme_kinds::{Registry, custom};
 

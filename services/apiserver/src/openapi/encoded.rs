@@ -1,6 +1,6 @@
-//! Parts of a document, each encoded as soon as it is made.
+//! Encodes each part of a document as soon as it is built.
 //!
-//! All parts as values take some ten times the room of their text, which a server would keep from one rare request.
+//! As JSON values the parts would take ten times the memory, which the allocator would keep after one rare request.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

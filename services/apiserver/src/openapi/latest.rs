@@ -1,4 +1,4 @@
-//! Documents follow the kinds: they are made anew when somebody asks after a definition came, went or changed.
+//! Rebuilds the documents on the first request after a CustomResourceDefinition has changed.
 
 use std::sync::Arc;
 

@@ -1,26 +1,12 @@
-//! OpenAPI: `/openapi/v3` (an index and a document for each group and version, and each other path) and `/openapi/v2` (all in one).
+//! OpenAPI: `/openapi/v3` (an index, and a document per group and version) and `/openapi/v2` (one document).
 //!
-//! Documents are made from the kinds' schemas when one is asked for, on a thread of its own and once; they are kept
-//! compressed. Those of custom resources follow their definitions ([`latest`]): what one changes is made anew, the rest stays.
-//!
-//! | module | concern |
-//! |---|---|
-//! | [`v3`], [`v2`] | the documents, put together |
-//! | [`latest`] | what they are made of, and whether that changed |
-//! | [`encoded`] | parts of a document, which are text as soon as they are made |
-//! | [`kept`] | a document that is made, compressed part by part |
-//! | [`schemas`] | types as schemas, with list types, merge keys, defaults and descriptions |
-//! | [`custom`] | the schemas of custom resources |
-//! | [`paths`], [`operation`] | resources as paths and operations |
-//! | [`roots`] | paths that are no resource's |
-//! | [`protobuf`] | `/openapi/v2` as protobuf |
-//! | [`remotes`], [`specification`], [`converted`] | what other API servers say of theirs |
-//! | [`names`] | operation ids, tags, paths of documents |
+//! A document is built from the kinds' schemas on its first request, on a separate thread, and cached compressed. When a
+//! CustomResourceDefinition changes, only its parts are rebuilt ([`latest`]).
 
+mod compressed;
 mod converted;
 mod custom;
 mod encoded;
-mod kept;
 mod latest;
 mod names;
 mod operation;
@@ -46,7 +32,7 @@ use crate::cache::CacheReader;
 use crate::contract::{Body, Documents, Page, RawAnswer, Request};
 use crate::error::Error;
 use crate::input::options::media_type;
-use kept::Kept;
+use compressed::CompressedDocument;
 use latest::{Latest, Made, Sources};
 pub(crate) use remotes::{Remote, Remotes};
 use schemas::Dialect;
@@ -145,13 +131,13 @@ fn form(accept: &str) -> Option<Form> {
     }
 }
 
-fn is_known(kept: &Kept, request: &Request) -> bool {
+fn is_known(kept: &CompressedDocument, request: &Request) -> bool {
     request.if_none_match.as_deref().and_then(|etag| etag.strip_prefix('"')?.strip_suffix('"'))
         == Some(kept.hash.as_str())
 }
 
 /// A document, as the client takes it.
-fn answer(kept: &Kept, request: &Request, immutable: bool) -> Page {
+fn answer(kept: &CompressedDocument, request: &Request, immutable: bool) -> Page {
     let etag = format!("\"{}\"", kept.hash);
     if is_known(kept, request) {
         return document(304, kept.content_type, Body::Full(Bytes::new()), etag, false);

@@ -102,7 +102,7 @@ struct Queries {
 }
 
 /// A kind's objects, or what is below them.
-struct Place<'k> {
+struct ResourcePath<'k> {
     kind: &'k Kind,
     /// The path of an object, which the subresource's name follows.
     path: String,
@@ -180,7 +180,7 @@ impl<'a, 'b> Maker<'a, 'b> {
         let collection = format!("{scope}/{}", kind.plural);
         let own = self.schemas.refer(&names_of(kind).0);
         let path = format!("{collection}/{{name}}");
-        let place = Place { kind, path, scoped, subresource: "", of: kind.gvk(), own };
+        let place = ResourcePath { kind, path, scoped, subresource: "", of: kind.gvk(), own };
         self.lists(&place, &collection);
         self.writes(&place, &collection);
         self.object(&place, &kind.verbs);
@@ -190,8 +190,8 @@ impl<'a, 'b> Maker<'a, 'b> {
     }
 
     /// Lists of objects, and the old paths of watches.
-    fn lists(&mut self, place: &Place<'_>, collection: &str) {
-        let Place { kind, path, scoped, of, .. } = place;
+    fn lists(&mut self, place: &ResourcePath<'_>, collection: &str) {
+        let ResourcePath { kind, path, scoped, of, .. } = place;
         let (name, part) = (&kind.kind, names::operation_part(self.group, self.version));
         // Where there are many of them, and what operations are called there.
         let mut places = vec![(collection.to_owned(), *scoped, "", self.whose(kind.namespaced, None))];
@@ -239,8 +239,8 @@ impl<'a, 'b> Maker<'a, 'b> {
     }
 
     /// What makes objects, and what deletes them.
-    fn writes(&mut self, place: &Place<'_>, collection: &str) {
-        let Place { kind, path, scoped, of, own, .. } = place;
+    fn writes(&mut self, place: &ResourcePath<'_>, collection: &str) {
+        let ResourcePath { kind, path, scoped, of, own, .. } = place;
         let (name, part) = (&kind.kind, names::operation_part(self.group, self.version));
         let whose = self.whose(kind.namespaced, None);
         if kind.has_verb("create") {
@@ -294,8 +294,8 @@ impl<'a, 'b> Maker<'a, 'b> {
     }
 
     /// Reads and changes of an object, or of a part of it.
-    fn object(&mut self, place: &Place<'_>, verbs: &[String]) {
-        let Place { kind, path, scoped, subresource, of, own } = place;
+    fn object(&mut self, place: &ResourcePath<'_>, verbs: &[String]) {
+        let ResourcePath { kind, path, scoped, subresource, of, own } = place;
         let has = |verb: &str| verbs.iter().any(|known| known == verb);
         let what = if subresource.is_empty() { String::new() } else { format!("{subresource} of ") };
         let part = names::operation_part(self.group, self.version);
@@ -370,7 +370,7 @@ impl<'a, 'b> Maker<'a, 'b> {
             format!("io.k8s.api.{package}.{}.{}", of.version, of.kind)
         };
         let own = self.schemas.refer(&type_name);
-        let place = Place { kind, path: path.to_owned(), scoped, subresource: &sub.name, of, own };
+        let place = ResourcePath { kind, path: path.to_owned(), scoped, subresource: &sub.name, of, own };
         self.object(&place, &sub.verbs);
     }
 

@@ -1,8 +1,9 @@
-//! Swagger 2.0 as protobuf, which is how kubectl and client-go ask for it: the messages of gnostic's
-//! [`OpenAPIv2.proto`](https://github.com/google/gnostic-models/blob/main/openapiv2/OpenAPIv2.proto), made from the JSON form.
+//! Encodes Swagger 2.0 as gnostic's
+//! [`OpenAPIv2.proto`](https://github.com/google/gnostic-models/blob/main/openapiv2/OpenAPIv2.proto), which kubectl and
+//! client-go request.
 //!
-//! What stands under a key follows from the tables below. They have what our documents have; what they don't name is left
-//! out, as is what has another form than theirs.
+//! The tables below map JSON keys to fields. They cover what Trireme's documents contain; other keys, and values of the
+//! wrong type, are omitted.
 
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::{Map, Value};

@@ -1,4 +1,4 @@
-//! What other servers say of their kinds.
+//! The OpenAPI documents of extension API servers.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Paths that are no resource's: each has a document of its own in `/openapi/v3`.
+//! Non-resource paths, each of which has its own document in `/openapi/v3`.
 
 use serde_json::{Value, json};
 use trireme_kinds::Registry;

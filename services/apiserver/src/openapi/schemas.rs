@@ -1,4 +1,4 @@
-//! Types as schemas.
+//! Converts types to schemas.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,18 +1,18 @@
-//! Documents of other API servers, whose kinds stand beside ours in `/openapi/v2`.
+//! Merges an extension API server's document into `/openapi/v2`.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 use trireme_machinery::codec::deep;
 
+use super::compressed::CompressedDocument;
 use super::converted;
 use super::encoded::Encoded;
-use super::kept::Kept;
 
 /// What another server's document says of one group and version.
 #[derive(Debug)]
 pub(crate) struct Specification {
-    kept: Kept,
+    kept: CompressedDocument,
 }
 
 // === impl Specification ===
@@ -37,14 +37,14 @@ impl Specification {
             }
         }
         let info = document.get_mut("info").map(Value::take).unwrap_or_default();
-        Self { kept: Kept::json(&json!({"definitions": needed, "info": info, "paths": paths})) }
+        Self { kept: CompressedDocument::json(&json!({"definitions": needed, "info": info, "paths": paths})) }
     }
 
     /// The same as a document of `/openapi/v3`.
-    pub(super) fn converted(&self) -> Kept {
+    pub(super) fn converted(&self) -> CompressedDocument {
         let document = self.document();
         let part = |key: &str| document[key].as_object().cloned().unwrap_or_default();
-        Kept::json(&converted::document(&document["info"], &part("definitions"), &part("paths")))
+        CompressedDocument::json(&converted::document(&document["info"], &part("definitions"), &part("paths")))
     }
 
     /// What was a document is one again.

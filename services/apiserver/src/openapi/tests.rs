@@ -1,6 +1,6 @@
 use super::*;
 use crate::cache::Actor;
-use crate::storage::Sealing;
+use crate::storage::Encryption;
 
 /// A recorded document.
 fn golden(name: &str) -> Value {
@@ -11,7 +11,7 @@ fn golden(name: &str) -> Value {
 
 fn api() -> OpenApi {
     let (_, fed) = tokio::sync::mpsc::channel(1);
-    let (cache, _) = Actor::new(Registry::builtin(), None, "/registry", Sealing::default(), fed);
+    let (cache, _) = Actor::new(Registry::builtin(), None, "/registry", Encryption::default(), fed);
     OpenApi::new(CacheReader { cache, root: "/registry".into() }, Arc::default()).unwrap()
 }
 

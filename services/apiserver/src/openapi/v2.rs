@@ -1,7 +1,6 @@
-//! `/openapi/v2`: all kinds in one document of Swagger 2.0.
+//! `/openapi/v2`: all kinds in one Swagger 2.0 document.
 //!
-//! It is put together of parts: those of the built-in kinds are made once, those of a custom resource when its definition
-//! changed.
+//! The parts of built-in kinds are built once, and those of a custom resource when its definition changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,8 +9,8 @@ use serde_json::json;
 use trireme_kinds::Registry;
 use trireme_machinery::gvk::GroupVersionResource;
 
+use super::compressed::{CompressedDocument, Part};
 use super::encoded::Encoded;
-use super::kept::{Kept, Part};
 use super::latest::{Custom, Moment, Sources};
 use super::schemas::{Dialect, Schemas};
 use super::{INFO, JSON, PROTOBUF, bearer_token, custom, group_versions, paths, protobuf, roots};
@@ -25,7 +24,7 @@ pub(super) enum Form {
 
 /// The document.
 pub(super) struct Whole {
-    pub(super) kept: Kept,
+    pub(super) kept: CompressedDocument,
     builtin: Arc<Builtin>,
     customs: BTreeMap<(GroupVersionResource, i64), Parts>,
 }
@@ -68,7 +67,7 @@ impl Whole {
             }
             Form::Protobuf => PROTOBUF,
         };
-        Self { kept: Kept::of(content_type, &parts), builtin, customs }
+        Self { kept: CompressedDocument::of(content_type, &parts), builtin, customs }
     }
 }
 

@@ -9,8 +9,8 @@ use serde_json::{Map, Value, json};
 use trireme_kinds::Registry;
 use trireme_machinery::gvk::GroupVersionResource;
 
+use super::compressed::CompressedDocument;
 use super::encoded::Encoded;
-use super::kept::Kept;
 use super::latest::{Custom, Moment, Sources};
 use super::roots::{self, Root};
 use super::schemas::{Dialect, Schemas};
@@ -28,7 +28,7 @@ struct Document {
     of: Vec<(GroupVersionResource, i64)>,
     /// What another server says, if that is what it was made of.
     from: Option<Arc<Specification>>,
-    kept: Kept,
+    kept: CompressedDocument,
 }
 
 /// Fields stand in the order in which they are encoded.
@@ -63,7 +63,7 @@ impl Index {
             let is_same = |known: &&Arc<Document>| known.from.is_none() && known.of == of;
             let known = before.and_then(|before| before.documents.get(&key)).filter(is_same);
             let document = known.cloned().unwrap_or_else(|| {
-                let kept = Kept::json(&document(&group, &version, &customs));
+                let kept = CompressedDocument::json(&document(&group, &version, &customs));
                 Arc::new(Document { of, from: None, kept })
             });
             listed.insert(key.clone(), json!({"serverRelativeURL": document.url(&key)}));
@@ -73,7 +73,7 @@ impl Index {
             let key = root.key.clone();
             let known = before.and_then(|before| before.documents.get(&key)).cloned();
             let document = known.unwrap_or_else(|| {
-                Arc::new(Document { of: Vec::new(), from: None, kept: Kept::json(&other_document(root)) })
+                Arc::new(Document { of: Vec::new(), from: None, kept: CompressedDocument::json(&other_document(root)) })
             });
             listed.insert(key.clone(), json!({"serverRelativeURL": document.url(&key)}));
             documents.insert(key, document);
@@ -102,7 +102,7 @@ impl Index {
     }
 
     /// The document of a group and version, by its key.
-    pub(super) fn get(&self, key: &str) -> Option<&Kept> {
+    pub(super) fn get(&self, key: &str) -> Option<&CompressedDocument> {
         Some(&self.documents.get(key)?.kept)
     }
 }

@@ -1,4 +1,4 @@
-//! One request on a connection of its own, which is closed with the answer's body (or lives on in an upgrade).
+//! Sends one request on a new connection, which closes with the response body or continues as an upgraded stream.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(crate) fn full(bytes: Bytes) -> Body {
 
 /// Where somebody listens.
 #[derive(Debug, Clone)]
-pub(crate) struct Place<'a> {
+pub(crate) struct Endpoint<'a> {
     /// Host name or address.
     pub(crate) host: &'a str,
     /// Port.
@@ -54,7 +54,7 @@ pub(crate) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-impl Place<'_> {
+impl Endpoint<'_> {
     /// Sends the request.
     pub(crate) async fn send(
         &self,

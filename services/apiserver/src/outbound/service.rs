@@ -1,4 +1,4 @@
-//! The address that stands for a Service: that of an endpoint which is ready, so that this machine needs no rules of a proxy.
+//! Resolves a Service to a ready endpoint, so that the API server's host needs no proxy rules.
 
 use std::sync::Arc;
 

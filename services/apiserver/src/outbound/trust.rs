@@ -1,4 +1,4 @@
-//! Whose certificates are believed: of webhooks and of other API servers.
+//! The CAs trusted for webhooks and extension API servers.
 
 use std::sync::Arc;
 

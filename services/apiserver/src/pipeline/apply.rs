@@ -1,4 +1,4 @@
-//! Server-side apply: a request's body as what one manager wants of an object.
+//! Server-side apply.
 
 use async_trait::async_trait;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! The cause and the intent of a write (DESIGN 4).
+//! The cause and the intent of a write; see `docs/tracing.md`.
 
 use std::time::Duration;
 
@@ -82,6 +82,7 @@ pub(super) fn is_component(user: &UserInfo) -> bool {
         user.name.as_str(),
         "system:kube-scheduler"
             | "system:kube-controller-manager"
+            | "system:cloud-controller-manager"
             | "system:kube-proxy"
             | "system:apiserver"
             | "trireme:local-path"
@@ -131,6 +132,7 @@ mod tests {
     fn components_are_known_by_name() {
         assert!(is_component(&UserInfo::new("system:serviceaccount:kube-system:deployment-controller", &[])));
         assert!(is_component(&UserInfo::new("system:node:n1", &["system:nodes"])));
+        assert!(is_component(&UserInfo::new("system:cloud-controller-manager", &[])));
         assert!(!is_component(&UserInfo::new("alice", &[])));
         assert!(!is_component(&UserInfo::new("system:serviceaccount:default:builder", &[])));
     }

@@ -1,7 +1,7 @@
-//! Deleting an object that can't be read any more, as when its encryption key is lost
-//! ([KEP-3926](https://kep.k8s.io/3926)). Until it is gone, no list that would hold it can be answered.
+//! Deletes an object that can no longer be decoded, for example after its encryption key was lost
+//! ([KEP-3926](https://kep.k8s.io/3926)). Until then, lists that include it fail.
 //!
-//! Nothing of it is known, so neither finalizers nor admission have a say. That is why it takes a permission of its own.
+//! Neither finalizers nor admission can apply, so it requires a separate permission.
 
 use trireme_machinery::status::{Details, Status};
 

@@ -1,4 +1,4 @@
-//! Delete: of an object, under its preconditions, and of a collection.
+//! Delete and deletecollection.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a deletion does to an object: grace, finalizers, propagation. By upstream's `BeforeDelete` and `Store.Delete`.
+//! Computes a deletion's grace period, finalizers and propagation, as upstream's `BeforeDelete` and `Store.Delete` do.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! From the verb to what does it.
+//! Routes a request to its verb's handler.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The engine: what every verb needs, and which kind a request is for.
+//! The state that all verbs share, and the lookup of a request's kind.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -13,7 +13,7 @@ use trireme_service::health::Health;
 use super::Handler;
 use super::audit::Audit;
 use super::limit::Limits;
-use super::warm::Roles;
+use super::startup::Roles;
 use crate::admission;
 use crate::auth::{Authenticator, Authorizer};
 use crate::cache::{Cache, CacheReader};
@@ -22,7 +22,7 @@ use crate::conversion::Converter;
 use crate::storage::codec::Codec;
 use crate::storage::leases::Leases;
 use crate::storage::read_index::ReadIndex;
-use crate::storage::{Client, Sealing, keys};
+use crate::storage::{Client, Encryption, keys};
 
 /// Serves requests. Cheap to clone.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ pub(crate) struct Inner {
     /// Read indexes.
     pub(crate) reads: ReadIndex,
     /// Which values are sealed.
-    pub(crate) sealing: Sealing,
+    pub(crate) sealing: Encryption,
     /// Leases of Events.
     pub(crate) event_leases: Leases,
     /// How old a cause may be that a reaction joins.
@@ -98,7 +98,7 @@ pub(crate) struct Foundation {
     /// Read indexes.
     pub(crate) reads: ReadIndex,
     /// Which values are sealed.
-    pub(crate) sealing: Sealing,
+    pub(crate) sealing: Encryption,
     /// How long Events are kept.
     pub(crate) event_ttl: Duration,
     /// For how long they share a lease of the store.
@@ -217,8 +217,8 @@ impl Engine {
     /// Waits, for a moment, until the cache has a revision of our own making, so that the client's next read by any of
     /// the API server's parts sees it.
     pub(crate) async fn settle(&self, revision: i64, context: &Context) {
-        const PATIENCE: Duration = Duration::from_millis(50);
-        let until = context.deadline.min(Instant::now() + PATIENCE);
+        const TIMEOUT: Duration = Duration::from_millis(50);
+        let until = context.deadline.min(Instant::now() + TIMEOUT);
         self.cache.reached(revision, until).await;
     }
 }

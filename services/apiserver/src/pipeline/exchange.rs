@@ -1,4 +1,4 @@
-//! An answer as the pipeline hands it back, and who gives those that the engine does not.
+//! The pipeline's responses, and the trait for requests that the engine does not handle.
 
 use std::sync::Arc;
 

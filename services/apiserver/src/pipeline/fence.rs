@@ -1,7 +1,7 @@
-//! The fence of a worker's writes (DESIGN 5): its claim has to be over the keys it writes, and still be its own.
+//! Fences a worker's writes: its shard lease must cover the key and still be held.
 //!
-//! That the claim is still its own the store compares in the transaction itself. Which keys it is over stands in the
-//! claim record, and the comparison holds the record to the very version that was read here.
+//! Coverage is checked here against the lease record. The store's transaction then compares that record's version, which
+//! proves both.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `--livez-grace-period`: a server that takes long to start is not started anew for that.
+//! `--livez-grace-period`: keeps a slow startup from failing the liveness probe.
 
 use trireme_service::pages::Page;
 

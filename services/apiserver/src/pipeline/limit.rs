@@ -1,4 +1,4 @@
-//! How many requests are served at once, and whose.
+//! Limits the number of requests in flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::flowcontrol::{Flow, FlowControl, Seats, Watching};
 /// What those are told who are turned away before anybody looks at what they want. The REST door says it in plain text.
 pub(crate) const TOO_MANY: &str = "Too many requests, please try again later.";
 /// A request waits for its turn for a part of the time that it has in all, and never longer than the most.
-const PART_OF_PATIENCE: u32 = 4;
-const MOST_PATIENCE: Duration = Duration::from_secs(60);
+const QUEUE_TIMEOUT_DIVISOR: u32 = 4;
+const MAX_QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How it is limited.
 pub(crate) enum Limits {
@@ -32,7 +32,7 @@ pub(crate) struct Pools {
 }
 
 /// A request's place among those that are served; free again when it is dropped.
-pub(crate) struct Place {
+pub(crate) struct Permit {
     _seats: Option<Seats>,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -41,14 +41,14 @@ pub(crate) struct Place {
 
 impl Limits {
     /// A place for the request, maybe after a wait, or 429.
-    pub(crate) async fn admit(&self, context: &Context, flow: Option<&Flow>) -> Result<Place, Status> {
+    pub(crate) async fn admit(&self, context: &Context, flow: Option<&Flow>) -> Result<Permit, Status> {
         match (self, flow) {
             (Self::Fair(_), Some(flow)) => match flow.sit(&context.user, &context.info).await {
-                Ok(seats) => Ok(Place { _seats: Some(seats), _permit: None }),
+                Ok(seats) => Ok(Permit { _seats: Some(seats), _permit: None }),
                 Err(pause) => Err(too_many(&context.info, pause)),
             },
-            (Self::Fair(_), None) => Ok(Place { _seats: None, _permit: None }),
-            (Self::Plain(pools), _) => Ok(Place { _seats: None, _permit: pools.admit(context)? }),
+            (Self::Fair(_), None) => Ok(Permit { _seats: None, _permit: None }),
+            (Self::Plain(pools), _) => Ok(Permit { _seats: None, _permit: pools.admit(context)? }),
         }
     }
 
@@ -94,7 +94,7 @@ impl Engine {
             return None;
         }
         let patience = if watch { self.request_timeout } else { context.deadline.saturating_duration_since(arrived) };
-        let until = arrived + (patience / PART_OF_PATIENCE).min(MOST_PATIENCE);
+        let until = arrived + (patience / QUEUE_TIMEOUT_DIVISOR).min(MAX_QUEUE_TIMEOUT);
         control.flow(request, &context.user, &self.cache, until)
     }
 }

@@ -1,4 +1,4 @@
-//! A list as one document.
+//! Assembles a list response.
 
 use serde_json::{Map, Value, json};
 

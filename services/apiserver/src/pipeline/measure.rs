@@ -1,6 +1,6 @@
-//! Requests as metrics, with the labels of upstream's `endpoints/metrics` that dashboards and alerts select by.
+//! Request metrics, with the labels of upstream's `endpoints/metrics`.
 //!
-//! A series is kept for ever, and anybody may ask for anything: no label holds what a caller made up.
+//! Series are never removed, so no label takes a value that a client can choose freely.
 
 use std::time::Duration;
 

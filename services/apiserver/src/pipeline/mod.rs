@@ -1,14 +1,15 @@
-//! The request pipeline: what both doors share.
+//! The request pipeline, shared by REST and gRPC.
 //!
-//! A door turns what came over the wire into a [`Request`](crate::contract::Request), the pipeline authenticates, authorizes,
-//! decodes, mutates, validates, admits, persists and audits it, and the door writes the [`Answer`] in its own encoding. Nothing
-//! in here knows HTTP or gRPC.
+//! A listener turns its input into a [`Request`](crate::contract::Request). The pipeline authenticates, authorizes,
+//! decodes, mutates, validates, admits, persists and audits it, and the listener encodes the [`Answer`]. Nothing here
+//! depends on HTTP or gRPC.
 
 mod apply;
 pub(crate) mod audit;
 mod causes;
 mod change_feed;
 mod component_status;
+mod converted_selection;
 mod corrupt;
 mod create;
 mod delete;
@@ -29,11 +30,10 @@ mod persist;
 mod read;
 mod scale;
 mod serve;
+mod startup;
 mod trace;
-mod unjudged;
 mod update;
 mod versions;
-mod warm;
 mod watch;
 mod writing;
 

@@ -1,4 +1,4 @@
-//! What is done to written objects: owners, places, versions; and how kinds' hooks see the request.
+//! The steps applied to every written object, and the view of the request that kinds' hooks get.
 
 use std::borrow::Cow;
 use std::collections::HashSet;

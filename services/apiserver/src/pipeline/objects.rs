@@ -1,4 +1,4 @@
-//! [`Objects`]: how the API server's own parts read and write, past the doors and without admission.
+//! Implements [`Objects`] for the server's own components, bypassing the listeners and admission.
 
 use std::sync::Arc;
 

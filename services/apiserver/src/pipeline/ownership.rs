@@ -1,4 +1,4 @@
-//! Whose fields a write changes: `metadata.managedFields`.
+//! Maintains `metadata.managedFields`.
 
 use serde_json::Value;
 use trireme_kinds::Kind;

@@ -1,4 +1,4 @@
-//! From an object to the store: one transaction, with its companions, its cause and its claim.
+//! Writes an object in one transaction, with its allocations, its cause and its fence.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::engine::Engine;
 use super::fence::{claim_lost, moved_on, object_name};
 use crate::contract::{Companion, Context, Stored};
 use crate::error::Error;
-use crate::input::{decode, wording};
+use crate::input::{decode, revision_data};
 use crate::storage::txn::Change;
 use crate::storage::{Outcome, Transaction, causes, codec};
 
@@ -52,7 +52,7 @@ struct Form {
     /// The new object as JSON; None deletes.
     json: Option<Bytes>,
     /// The same as the cache will have it, but for its revision and its cause, if that is known before.
-    foreseen: Option<Arc<Stored>>,
+    pending_writes: Option<Arc<Stored>>,
     cause: Option<Cause>,
 }
 
@@ -65,7 +65,7 @@ impl Engine {
         let seal = |json: &Bytes| self.sealing.seal(&write.kind.group_resource(), write.key, json.clone());
         let value = form.json.as_ref().map(seal).transpose()?;
         let transaction = self.transaction(context, &write, value.clone(), form.cause).await?;
-        if let Some((value, object)) = value.zip(form.foreseen.clone()) {
+        if let Some((value, object)) = value.zip(form.pending_writes.clone()) {
             self.cache.foresee(value, object);
         }
         match self.transact(context, &transaction).await? {
@@ -85,14 +85,14 @@ impl Engine {
     fn form(&self, context: &Context, write: &Write<'_>) -> Result<Form, Status> {
         let cause = self.cause(context, write.old, write.new);
         let codec = self.codec(write.kind)?;
-        let wording = wording::kept(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
-        let wording = wording.as_deref().map(|text| (wording::DATA, text));
-        let (json, foreseen) = write.new.map(|new| codec.write(write.key, new, wording)).unzip();
+        let wording = revision_data::kept(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
+        let wording = wording.as_deref().map(|text| (revision_data::DATA, text));
+        let (json, pending_writes) = write.new.map(|new| codec.write(write.key, new, wording)).unzip();
         // Managed fields, defaults and webhooks may have made it deeper than it came.
         if json.as_ref().is_some_and(|json| !deep::can_be_kept(json)) {
             return Err(decode::too_deep());
         }
-        Ok(Form { codec, json, foreseen: foreseen.flatten().map(Arc::new), cause })
+        Ok(Form { codec, json, pending_writes: pending_writes.flatten().map(Arc::new), cause })
     }
 
     /// What has to happen at once: the change to this value, what goes along, and the claim that it is made under.
@@ -139,7 +139,7 @@ impl Engine {
             return Ok(stored);
         }
         let cause = form.cause.map(Arc::new);
-        let stored = match (&form.foreseen, &form.json, write.old) {
+        let stored = match (&form.pending_writes, &form.json, write.old) {
             (Some(object), ..) => codec::at_revision(object, revision, cause),
             (None, Some(json), _) => form.codec.read(write.key, json, revision, cause)?,
             (None, None, Some((last, _))) => codec::at_revision(last, revision, cause),

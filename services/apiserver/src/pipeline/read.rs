@@ -1,4 +1,4 @@
-//! Get and list: from the cache where it is fresh enough, else from the store.
+//! Get and list: from the cache if it is fresh enough, and otherwise from the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use trireme_machinery::codec::json as go_json;
 use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::{fields, labels, shard};
 
+use super::converted_selection;
 use super::engine::{Engine, Target};
-use super::unjudged;
 use crate::cache::{Selection, Shards, Snapshot};
 use crate::contract::{Context, Stored};
 use crate::conversion::is_by_webhook;
@@ -31,9 +31,9 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 /// How long a linearizable read waits for the cache before it goes to the store.
-const CACHE_PATIENCE: Duration = Duration::from_millis(100);
+const CACHE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a read waits for a revision that is ahead of the cache.
-const REVISION_PATIENCE: Duration = Duration::from_secs(3);
+const REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Objects of a kind at a revision.
 #[derive(Debug)]
@@ -108,7 +108,7 @@ impl Engine {
                 Ok(Source::Cache)
             }
             Fresh::AtLeast(revision) => {
-                let until = context.deadline.min(Instant::now() + REVISION_PATIENCE);
+                let until = context.deadline.min(Instant::now() + REVISION_TIMEOUT);
                 if self.cache.reached(revision, until).await {
                     return Ok(Source::Cache);
                 }
@@ -116,7 +116,7 @@ impl Engine {
             }
             Fresh::Newest => {
                 let revision = self.reads.get(context.deadline).await?;
-                let until = context.deadline.min(Instant::now() + CACHE_PATIENCE);
+                let until = context.deadline.min(Instant::now() + CACHE_TIMEOUT);
                 Ok(if self.cache.reached(revision, until).await { Source::Cache } else { Source::Store })
             }
         }
@@ -133,7 +133,7 @@ impl Engine {
             return self.fresh(context, fresh).await.map(|_| ());
         }
         let revision = self.reads.get(context.deadline).await?;
-        let until = context.deadline.min(Instant::now() + REVISION_PATIENCE);
+        let until = context.deadline.min(Instant::now() + REVISION_TIMEOUT);
         if self.cache.reached(revision, until).await { Ok(()) } else { Err(self.too_large(revision)) }
     }
 
@@ -189,7 +189,7 @@ impl Engine {
         options: &ListOptions,
     ) -> Result<ListAnswer, Status> {
         let selection = self.selection(target, options)?;
-        let Some(early) = unjudged::before_conversion(&target.kind, &selection) else {
+        let Some(early) = converted_selection::before_conversion(&target.kind, &selection) else {
             return self.list_selected(context, target, options, &selection).await;
         };
         let list = self.list_selected(context, target, options, &early).await?;

@@ -1,7 +1,7 @@
-//! `…/scale`: how many, for every kind that says where its numbers are.
+//! The `scale` subresource.
 //!
-//! A write is an update of the object. The request changes the object's Scale, and that is what field managers and admission
-//! plugins see; the kind's rules see the object.
+//! A write is an update of the parent object. Field managers and admission plugins see the Scale, and the kind's validation
+//! sees the object.
 
 use std::sync::{Arc, LazyLock};
 

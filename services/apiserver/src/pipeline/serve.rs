@@ -1,4 +1,4 @@
-//! One request from the door to its answer: authenticate, trace, limit, authorize, dispatch, audit.
+//! The stages of a request: authenticate, trace, limit, authorize, dispatch, audit.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use trireme_telemetry::attributes::{ERROR_TYPE, HTTP_STATUS, OBJECT, REVISION};
 
 use super::audit::{self, Record};
 use super::engine::Engine;
-use super::limit::{Place, is_long};
+use super::limit::{Permit, is_long};
 use super::{Answer, measure};
 use crate::auth::{Attributes, Selectors, impersonation};
 use crate::contract::context::Impersonator;
@@ -46,11 +46,11 @@ pub(crate) struct Admitted {
     pub(crate) span: tracing::Span,
     arrived: Instant,
     /// Until the answer has begun.
-    _place: Place,
+    _place: Permit,
 }
 
 /// A request whose work is being done. Dropped before that is over, it has no answer: its caller has left, or waits no longer.
-struct Underway<'a> {
+struct InFlight<'a> {
     engine: &'a Engine,
     context: &'a Context,
     request: &'a Request,
@@ -59,7 +59,7 @@ struct Underway<'a> {
 
 // === impl Underway ===
 
-impl Drop for Underway<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         if !self.is_over {
             self.engine.may_end(self.context, self.request);
@@ -282,7 +282,7 @@ impl Engine {
 
     /// Does what is asked, and has it recorded if nobody waits for the answer: it may be done for all that.
     async fn work(&self, context: &Context, request: &Request) -> Result<Answer, Status> {
-        let mut underway = Underway { engine: self, context, request, is_over: false };
+        let mut underway = InFlight { engine: self, context, request, is_over: false };
         let outcome = self.dispatch(context, request).await;
         underway.is_over = true;
         outcome

@@ -1,8 +1,8 @@
-//! A request's own span, and whose child it is (DESIGN 4).
+//! Creates a request's span and chooses its parent; see `docs/tracing.md`.
 //!
-//! Who may continue a trace does; the requests of one kubectl command share one; others begin their own. A write by
-//! somebody who reacts to objects and doesn't say to what (a stock scheduler, a stock kubelet, an operator) joins the trace
-//! of its object or of its owner. Of a create the owner stands in the body, so its span waits until that is read.
+//! A trusted caller continues its trace, the requests of one kubectl command share a trace, and other requests start their
+//! own. A write by a controller that sends no trace context, such as a stock scheduler or an operator, joins the trace of
+//! its object or of that object's owner. The span of a create therefore waits until the body has been read.
 
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};

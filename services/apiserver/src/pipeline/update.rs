@@ -1,4 +1,4 @@
-//! Update and patch: read, change, write, until nobody came between.
+//! Update and patch: read, modify and write, retrying on conflict.
 
 use async_trait::async_trait;
 use serde_json::Value;
@@ -19,7 +19,7 @@ use crate::admission::Operation;
 use crate::contract::{Companion, Context, Stored};
 use crate::error::overdue;
 use crate::input::options::{WriteOptions, parse_unsigned};
-use crate::input::wording;
+use crate::input::revision_data;
 
 const MODIFIED: &str = "the object has been modified; please apply your changes to the latest version and try again";
 
@@ -324,7 +324,7 @@ pub(super) fn errors(
         "binding" => Vec::new(),
         _ => kind.validate_subresource(subresource, new, old, hooks),
     });
-    errors.extend(wording::changed(context, kind, new, stored));
+    errors.extend(revision_data::changed(context, kind, new, stored));
     errors
 }
 

@@ -1,7 +1,7 @@
-//! Objects between the version that is asked for and those they are stored in.
+//! Converts objects between the requested version and their storage versions.
 //!
-//! Most conversions are a function, and are done where an answer is written ([`super::answer`]). What a webhook converts is
-//! converted here first, so that it is of the version that is asked for wherever it goes then.
+//! Built-in conversions run while the response is encoded. Webhook conversions run here beforehand, since they are
+//! asynchronous.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Watch: the events of a selection, as a stream.
+//! Watch: streams the events of a selection.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -12,10 +12,10 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 
+use super::converted_selection::{UnfilteredEvents, before_conversion};
 use super::engine::{Engine, Target};
-use super::limit::Place;
+use super::limit::Permit;
 use super::read::Fresh;
-use super::unjudged::{Unjudged, before_conversion};
 use super::versions;
 use crate::cache::{Begin, Cache, Change, Dispatch, Event, Head, Selection, Subscription};
 use crate::contract::record::Ending;
@@ -65,7 +65,7 @@ pub(crate) struct Watcher {
     /// For what a webhook converts.
     converter: Option<Converter>,
     /// What is selected by fields that only a webhook knows goes through here.
-    unjudged: Option<Unjudged>,
+    unfiltered: Option<UnfilteredEvents>,
     /// Writes cost more the more watch.
     pub(super) counted: Option<Watching>,
     /// Records the watch's end.
@@ -102,7 +102,7 @@ impl Engine {
         if is_by_webhook(&target.kind) {
             watcher.converter = Some(self.parts()?.converter.clone());
         }
-        watcher.unjudged = early.is_some().then(|| Unjudged::new(selection.clone()));
+        watcher.unfiltered = early.is_some().then(|| UnfilteredEvents::new(selection.clone()));
         match subscribed {
             Err(too_old) => {
                 let text = format!("too old resource version: {} ({})", too_old.asked, too_old.oldest);
@@ -142,7 +142,7 @@ impl Watcher {
             asked: VecDeque::new(),
             ended: false,
             converter: None,
-            unjudged: None,
+            unfiltered: None,
             counted: None,
             ending: None,
             begins: None,
@@ -160,7 +160,7 @@ impl Watcher {
     ) -> Result<(), Status> {
         if let Some(snapshot) = &subscription.snapshot {
             let mut held: Vec<Arc<Stored>> = snapshot.select(taken).cloned().collect();
-            if let (Some(_), Some(converter)) = (&self.unjudged, &self.converter) {
+            if let (Some(_), Some(converter)) = (&self.unfiltered, &self.converter) {
                 held = versions::in_version(converter, &self.kind, held).await?;
                 held.retain(|object| selection.holds(object));
             }
@@ -190,7 +190,7 @@ impl Watcher {
     }
 
     /// Keeps the request's place until what was there at the begin was handed out, but not for a client that does not take it.
-    pub(super) fn begins_from(&mut self, place: Place, deadline: Instant) {
+    pub(super) fn begins_from(&mut self, place: Permit, deadline: Instant) {
         if self.ready.is_empty() {
             return;
         }
@@ -257,12 +257,12 @@ impl Watcher {
     /// Finds out which events belong to a selection by fields that only a webhook knows. They stay where they are until that
     /// is done.
     async fn judge(&mut self) {
-        let (Some(unjudged), Some(converter)) = (&self.unjudged, &self.converter) else { return };
-        match unjudged.judge(converter, &self.kind).await {
+        let (Some(unfiltered), Some(converter)) = (&self.unfiltered, &self.converter) else { return };
+        match unfiltered.judge(converter, &self.kind).await {
             Ok(judged) => self.ready.extend(judged.iter().map(|(change, event)| item(*change, event))),
             Err(status) => self.fail(status),
         }
-        self.unjudged.iter_mut().for_each(Unjudged::clear);
+        self.unfiltered.iter_mut().for_each(UnfilteredEvents::clear);
     }
 
     /// Brings the events that are there into the version that is asked for. They stay where they are until that is done.
@@ -309,8 +309,8 @@ impl Watcher {
 
     fn take(&mut self, dispatch: Dispatch) {
         match dispatch {
-            Dispatch::Event(change, event) => match &mut self.unjudged {
-                Some(unjudged) => unjudged.push(event),
+            Dispatch::Event(change, event) => match &mut self.unfiltered {
+                Some(unfiltered) => unfiltered.push(event),
                 None => self.ready.push_back(item(change, &event)),
             },
             Dispatch::Expired => {
@@ -339,13 +339,13 @@ mod tests {
 
     use super::*;
     use crate::cache::{Actor, Selection};
-    use crate::storage::Sealing;
+    use crate::storage::Encryption;
     use crate::storage::follow::Feed;
 
     /// A cache that has reached revision 5, with its feed.
     async fn filled() -> (mpsc::Sender<Feed>, Cache) {
         let (feed, fed) = mpsc::channel(1);
-        let (cache, actor) = Actor::new(Registry::builtin(), [], "/registry", Sealing::default(), fed);
+        let (cache, actor) = Actor::new(Registry::builtin(), [], "/registry", Encryption::default(), fed);
         tokio::spawn(actor.run());
         feed.send(Feed::Reset { items: Vec::new(), revision: 5, target: 5 }).await.unwrap();
         assert!(cache.reached(5, Instant::now() + Duration::from_secs(60)).await);

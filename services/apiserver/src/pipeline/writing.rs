@@ -1,14 +1,14 @@
-//! What creates, updates and deletes have in common.
+//! The steps that create, update and delete share.
 //!
-//! A write is tried until nobody came between, or its time is over. Each try goes the same way:
+//! A write is retried on conflict until its deadline. In each attempt:
 //!
-//! 1. plugins change what is wanted ([`Writing::mutate`]);
-//! 2. the verb holds it to the place, the name and the version that the request is for;
-//! 3. the kind completes and judges it, and plugins have the last word ([`Writing::judge`]);
-//! 4. it goes to the store, in the version that is kept there ([`Writing::persist`]);
-//! 5. the verb answers what became of it.
+//! 1. mutating plugins run ([`Writing::mutate`]);
+//! 2. the verb checks the namespace, name and version against the request;
+//! 3. the kind prepares and validates the object, and validating plugins run ([`Writing::judge`]);
+//! 4. the object is written in its storage version ([`Writing::persist`]);
+//! 5. the verb builds the response.
 //!
-//! A delete wants no object: plugins are asked once ([`Writing::allow_delete`]), and the verb decides what it does.
+//! A delete has no new object, so plugins run once ([`Writing::allow_delete`]).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

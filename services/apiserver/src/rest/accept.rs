@@ -1,4 +1,4 @@
-//! Content negotiation: which of the forms that there are the client gets.
+//! Content negotiation.
 
 use trireme_kinds::Kind;
 use trireme_machinery::status::{Details, Reason, Status};

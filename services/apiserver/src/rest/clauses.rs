@@ -1,4 +1,4 @@
-//! The clauses of an `Accept` header, in the order in which Kubernetes looks at them.
+//! Parses an `Accept` header into clauses, in Kubernetes' order of preference.
 
 use super::accept::Format;
 

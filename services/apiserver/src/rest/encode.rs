@@ -1,4 +1,4 @@
-//! Objects and lists as bytes.
+//! Encodes objects and lists.
 
 use std::sync::Arc;
 
@@ -81,7 +81,7 @@ pub(super) fn partial(object: &ObjectBody, version: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// A list in any form but the default one, which comes in [`Pieces`](super::pieces::Pieces).
+/// A list in any form but the default one, which comes in [`Pieces`](super::list_chunks::Pieces).
 pub(super) fn list(answer: &ListAnswer, style: &Style) -> Vec<u8> {
     let form = &style.form;
     match (&form.shape, form.format) {

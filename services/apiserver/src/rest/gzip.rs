@@ -1,7 +1,7 @@
-//! Answers that are compressed while they are sent.
+//! Compresses responses while they are sent.
 //!
-//! Clients in Go ask for it without being told to, and a list of all Pods takes half a second to compress: the thread serves its
-//! other connections in between, and the whole is never there.
+//! Go clients request gzip by default, and a list of all Pods takes half a second to compress. Streaming lets the thread
+//! serve other connections meanwhile, and avoids buffering the whole response.
 
 use std::convert::Infallible;
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! Answers in protobuf. What the cache has is written out of its text, without a tree.
+//! Protobuf responses, transcoded directly from the cached JSON.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! From HTTP to a request of the pipeline.
+//! Converts an HTTP request to the pipeline's.
 
 use actix_web::HttpRequest;
 use actix_web::http::Method;

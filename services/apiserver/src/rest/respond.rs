@@ -1,4 +1,4 @@
-//! Answers as HTTP.
+//! Converts the pipeline's responses to HTTP.
 
 use std::convert::Infallible;
 
@@ -14,7 +14,7 @@ use trireme_machinery::status::Status;
 use super::accept::{self, Form};
 use super::encode::{self, Style};
 use super::gzip::compressed;
-use super::pieces::Pieces;
+use super::list_chunks::Pieces;
 use super::{stream, websocket};
 use crate::contract::{Body, Context, RawAnswer, Request};
 use crate::pipeline::limit::TOO_MANY;

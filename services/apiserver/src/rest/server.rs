@@ -21,9 +21,9 @@ use trireme_https::Settings;
 use trireme_machinery::status::Status;
 
 use super::accept::{self, Form, Objects};
-use super::around::Around;
 use super::encode::Style;
 use super::held;
+use super::middleware::Middleware;
 use super::request::{is_too_large, read_body, read_head};
 use super::{respond, websocket};
 use crate::contract::{Context, Request, UserInfo};
@@ -44,7 +44,7 @@ pub(crate) trait Connect: Send + Sync {
 }
 
 /// The door.
-pub(crate) struct Door {
+pub(crate) struct Listener {
     /// Where it is.
     pub(crate) address: SocketAddr,
     /// To stop it.
@@ -63,19 +63,19 @@ pub(super) struct Peer {
 struct State {
     engine: Engine,
     connect: Option<Arc<dyn Connect>>,
-    around: Arc<Around>,
+    around: Arc<Middleware>,
 }
 
 // === impl Door ===
 
-impl Door {
+impl Listener {
     /// Opens the door, with so many threads behind it. It listens when this returns.
     pub(crate) fn open(
         engine: Engine,
         connect: Option<Arc<dyn Connect>>,
         listener: TcpListener,
         tls: &Arc<ServerConfig>,
-        around: Around,
+        around: Middleware,
         workers: usize,
     ) -> anyhow::Result<Self> {
         let address = listener.local_addr()?;

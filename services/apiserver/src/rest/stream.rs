@@ -1,4 +1,4 @@
-//! Watches over HTTP: one JSON document a line, or one message of protobuf after the other.
+//! Watches over HTTP, as JSON lines or length-prefixed protobuf.
 
 use std::mem;
 
@@ -12,7 +12,7 @@ use trireme_machinery::schema::zero;
 
 use super::accept::Format;
 use super::encode::{self, Style};
-use super::{protobuf, shared};
+use super::{event_cache, protobuf};
 use crate::cache::Change;
 use crate::contract::Context;
 use crate::pipeline::{ObjectBody, WatchItem, Watcher};
@@ -73,7 +73,7 @@ fn line(watcher: &Watcher, item: &WatchItem, style: &Style, first: &mut bool) ->
         Bytes::from(out)
     };
     match item {
-        WatchItem::Event(change, stored) => shared::event(*change, stored, &watcher.kind, &style.form, encode),
+        WatchItem::Event(change, stored) => event_cache::event(*change, stored, &watcher.kind, &style.form, encode),
         _ => encode(),
     }
 }

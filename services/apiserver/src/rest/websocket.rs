@@ -1,4 +1,4 @@
-//! Watches and logs over a WebSocket, as browsers and the Java clients ask for them. What the client says on it is ignored.
+//! Watches and logs over WebSocket, for browsers and the Java clients. Messages from the client are ignored.
 
 use actix_web::http::header::{self, HeaderValue};
 use actix_web::web::Payload;

@@ -1,4 +1,4 @@
-//! The trace context beside a version, as the store keeps it.
+//! The encoding of the trace context that is stored with a revision.
 
 use trireme_proto::resources::v1 as resources;
 use trireme_proto::store::v1 as store;

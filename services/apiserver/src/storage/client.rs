@@ -1,4 +1,4 @@
-//! Calls to the store's members. One is used at a time; when it fails or stays silent, the next is tried.
+//! Calls one store member at a time, and fails over when it returns an error or does not respond.
 
 use std::future::Future;
 use std::path::Path;

@@ -1,7 +1,7 @@
-//! A stored value as a [`Stored`], and an object as the value that is stored.
+//! Converts between stored values and [`Stored`] objects.
 //!
-//! Values are JSON, or protobuf where a stock API server wrote them. Of JSON only the names at the top and in `metadata` are
-//! looked at, and what selectors can ask for; all else is copied as it is written.
+//! Values are JSON, or protobuf if kube-apiserver wrote them. Only the top-level keys, the metadata and the selectable
+//! fields of JSON are parsed; the rest is copied verbatim.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -287,9 +287,9 @@ mod tests {
                          "managedFields": [{"manager": "m"}]},
             "spec": {"nodeName": "n1", "containers": [{"name": "c"}]}, "status": {"phase": "Running"},
         });
-        let (value, foreseen) = codec.write("/k", &object, None);
+        let (value, pending_writes) = codec.write("/k", &object, None);
         let read = codec.read("/k", &value, 12, None).unwrap();
-        assert_eq!(format!("{:?}", at_revision(&foreseen.unwrap(), 12, None)), format!("{read:?}"));
+        assert_eq!(format!("{:?}", at_revision(&pending_writes.unwrap(), 12, None)), format!("{read:?}"));
         assert_eq!((read.field("spec.nodeName"), read.field("status.phase")), ("n1", "Running"));
     }
 
@@ -297,9 +297,9 @@ mod tests {
     fn a_member_may_be_written_otherwise_than_we_would() {
         let codec = Codec::new(Registry::builtin().by_resource("apps", "v1", "controllerrevisions").unwrap());
         let object = json!({"metadata": {"name": "a"}, "data": {"a": 1}, "revision": 1});
-        let (value, foreseen) = codec.write("/k", &object, Some(("data", r#"{"a": 1}"#)));
+        let (value, pending_writes) = codec.write("/k", &object, Some(("data", r#"{"a": 1}"#)));
         let read = codec.read("/k", &value, 12, None).unwrap();
-        assert_eq!(at_revision(&foreseen.unwrap(), 12, None).body, read.body);
+        assert_eq!(at_revision(&pending_writes.unwrap(), 12, None).body, read.body);
         assert!(String::from_utf8_lossy(&read.body).contains(r#""data":{"a": 1}"#), "{read:?}");
         assert_eq!(read.value()["data"], object["data"]);
     }

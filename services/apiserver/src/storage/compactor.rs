@@ -1,6 +1,7 @@
-//! Drops old revisions, by upstream's protocol, so that any number of API servers (stock ones too) compact once an
-//! interval: the version of `compact_rev_key` counts the rounds, its value is the revision compacted last. Who raises the
-//! version compacts to the revision that the store had one interval before.
+//! Compacts old revisions by upstream's protocol, so that all API servers together compact once per interval.
+//!
+//! The version of `compact_rev_key` counts the rounds, and its value is the last compacted revision. The server that
+//! increments it compacts to the revision of one interval ago.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::error::Error;
 
 /// Upstream's key.
 pub(crate) const KEY: &str = "compact_rev_key";
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Compacts for ever.
 pub(crate) async fn run(client: Client, interval: Duration) {
@@ -65,7 +66,7 @@ async fn round(client: &Client, version: i64, revision: i64) -> Result<(i64, i64
         }],
     };
     let answer = client
-        .call(Instant::now() + PATIENCE, |mut member| {
+        .call(Instant::now() + TIMEOUT, |mut member| {
             let request = request.clone();
             async move { member.kv.txn(request).await }
         })
@@ -81,7 +82,7 @@ async fn round(client: &Client, version: i64, revision: i64) -> Result<(i64, i64
     }
     if revision > 0 {
         let request = CompactionRequest { revision, ..CompactionRequest::default() };
-        client.call(Instant::now() + PATIENCE, |mut member| async move { member.kv.compact(request).await }).await?;
+        client.call(Instant::now() + TIMEOUT, |mut member| async move { member.kv.compact(request).await }).await?;
         tracing::info!(revision, "compacted");
     }
     Ok((version + 1, now))

@@ -1,7 +1,6 @@
-//! The feed of the watch cache: a list, then every revision after it, in order and without a gap.
+//! Feeds the watch cache from the store's Watch: a list, and then every revision in order.
 //!
-//! This one follows the store's own Watch. It watches every key (the server's own and foreign ones), so that each
-//! revision of the store passes by and a reader who waits for a revision knows when it was reached.
+//! It watches all keys, including foreign ones, so that a reader who waits for a revision always sees it pass.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +17,7 @@ use crate::error::Error;
 
 /// How many revisions before the newest the list begins, so that watchers can resume after a restart of this server.
 const LOOK_BACK: i64 = 4000;
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -124,15 +123,15 @@ pub(super) struct Listed {
 
 /// Gives the cache everything there is, as it was a while ago, so that what happened since can be told to watchers.
 pub(super) async fn list(client: &Client, root: &str, feed: &mpsc::Sender<Feed>) -> Result<Listed, Error> {
-    let compacted = compactor::compacted(client, Instant::now() + PATIENCE).await?;
-    let (_, target) = client.get(compactor::KEY, Instant::now() + PATIENCE).await?;
+    let compacted = compactor::compacted(client, Instant::now() + TIMEOUT).await?;
+    let (_, target) = client.get(compactor::KEY, Instant::now() + TIMEOUT).await?;
     let begin = (target - LOOK_BACK).max(compacted).max(1);
     let prefix = format!("{root}/");
     let mut items = Vec::new();
-    let revision = match client.scan(&prefix, begin, PATIENCE, |page| items.extend(page)).await {
+    let revision = match client.scan(&prefix, begin, TIMEOUT, |page| items.extend(page)).await {
         Err(Error::Compacted) => {
             items.clear();
-            client.scan(&prefix, 0, PATIENCE, |page| items.extend(page)).await?
+            client.scan(&prefix, 0, TIMEOUT, |page| items.extend(page)).await?
         }
         other => other?,
     };
@@ -171,7 +170,7 @@ pub(super) async fn watch(
     requests.send(request).await.map_err(|_| stopped())?;
     let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
     let mut member = client.member();
-    let opened = tokio::time::timeout(PATIENCE, member.watch.watch(outgoing)).await;
+    let opened = tokio::time::timeout(TIMEOUT, member.watch.watch(outgoing)).await;
     let mut answers = match opened {
         Ok(Ok(answers)) => answers.into_inner(),
         Ok(Err(status)) => return Err(Error::Watch(Box::new(status))),

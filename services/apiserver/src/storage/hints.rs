@@ -1,7 +1,7 @@
-//! The feed of the watch cache out of the bus: what the store's leader publishes, with every gap read from the store.
+//! Feeds the watch cache from the bus, and fills gaps from the store.
 //!
-//! The bus is a hint: what is lost, late, doubled or of another time is found by [`Sequence`]. While the leader's heads
-//! stay away, the store's own Watch is followed.
+//! The bus is unreliable; [`Sequence`] detects lost, late, duplicated and stale messages. While the leader's heartbeats are
+//! missing, the feed falls back to the store's Watch.
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -9,7 +9,7 @@ use trireme_bus::{Bus, Hint, Missing, Position, Sequence, Subscriber, Verdict};
 use trireme_proto::store::v1::ReadIndexResponse;
 
 use super::Client;
-use super::follow::{self, Feed, PATIENCE, Pause, stopped};
+use super::follow::{self, Feed, Pause, TIMEOUT, stopped};
 use crate::error::Error;
 
 /// What the follower needs.
@@ -67,7 +67,7 @@ impl Follower {
             let due = sequence.deadline();
             let hint = tokio::select! {
                 hint = hints.next() => hint,
-                () = sleep_until(due.unwrap_or_else(|| Instant::now() + PATIENCE)) => {
+                () = sleep_until(due.unwrap_or_else(|| Instant::now() + TIMEOUT)) => {
                     match sequence.due(Instant::now()) {
                         Some(Missing::Gap { to, .. }) => self.catch_up(&mut sequence, to).await?,
                         Some(Missing::Silent) => if let Some(end) = self.silence(&mut sequence, &mut hints).await? {
@@ -186,6 +186,6 @@ impl Follower {
 
     /// Which cluster this is; None for a stock etcd.
     async fn ask(&self) -> Result<Option<ReadIndexResponse>, Error> {
-        self.client.read_index(Instant::now() + PATIENCE).await
+        self.client.read_index(Instant::now() + TIMEOUT).await
     }
 }

@@ -1,4 +1,4 @@
-//! Leases of the store, for values that expire. One lease serves many values that are written within a while.
+//! Store leases for values that expire. Values written within a short period share one lease.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A JSON object whose values stay as they are written.
+//! A JSON object with unparsed values.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! An object printed for the store. Where its parts are in the text is known then, and need not be found out by a parser.
+//! An object serialized for the store, with the offsets of its parts so that it need not be parsed again.
 
 use std::ops::Range;
 
@@ -12,13 +12,13 @@ use super::parts::Parts;
 const LEFT_OUT: [&str; 2] = ["resourceVersion", "selfLink"];
 
 /// Names of members, and where their values are.
-type Places<'a> = Vec<(&'a str, Range<usize>)>;
+type MemberRanges<'a> = Vec<(&'a str, Range<usize>)>;
 
 /// The value that is stored for an object.
 pub(super) struct Printed<'a> {
     value: Vec<u8>,
-    members: Places<'a>,
-    metadata: Places<'a>,
+    members: MemberRanges<'a>,
+    metadata: MemberRanges<'a>,
 }
 
 // === impl Printed ===
@@ -30,7 +30,7 @@ impl<'a> Printed<'a> {
 
     /// The same with the text of one member given.
     pub(super) fn worded(object: &'a Value, worded: Option<(&str, &str)>) -> Self {
-        let (mut value, mut metadata) = (Vec::new(), Places::new());
+        let (mut value, mut metadata) = (Vec::new(), MemberRanges::new());
         let members = object.as_object().into_iter().flatten();
         let members = print(&mut value, members, |out, name, member| match (member, worded) {
             (_, Some((known, text))) if known == name => out.extend_from_slice(text.as_bytes()),
@@ -64,7 +64,7 @@ impl<'a> Printed<'a> {
         self.parts(&self.members)
     }
 
-    fn parts<'s>(&'s self, places: &'s Places<'a>) -> Parts<'s> {
+    fn parts<'s>(&'s self, places: &'s MemberRanges<'a>) -> Parts<'s> {
         let text = std::str::from_utf8(&self.value).unwrap_or_default();
         places.iter().map(|(name, place)| (*name, text.get(place.clone()).unwrap_or_default())).collect()
     }
@@ -75,8 +75,8 @@ fn print<'a>(
     out: &mut Vec<u8>,
     members: impl Iterator<Item = (&'a String, &'a Value)>,
     mut print_value: impl FnMut(&mut Vec<u8>, &'a str, &'a Value),
-) -> Places<'a> {
-    let mut places = Places::new();
+) -> MemberRanges<'a> {
+    let mut places = MemberRanges::new();
     out.push(b'{');
     for (name, value) in members {
         if !places.is_empty() {

@@ -1,7 +1,7 @@
-//! The revision that a linearizable read has to see.
+//! Fetches the revision that a linearizable read must observe.
 //!
-//! One actor asks the store, one question at a time. A reader joins the next question, never one that was sent before it
-//! came: that answer might be older than what the reader has to see.
+//! One actor has one request in flight at a time. A reader joins the next request and never the current one, whose result
+//! might predate the read.
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};

@@ -1,6 +1,6 @@
-//! Admission of what is stored nowhere: reviews, and the bodies of subresources.
+//! Admission for objects that are never stored: reviews, and the bodies of subresources.
 //!
-//! Plugins change a body before anybody looks whether it is right, and judge it after that, as they do with objects.
+//! As for other objects, mutating plugins run before validation and validating plugins after it.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
-//! Requests for groups and versions that another API server answers go on to it, with who asks.
+//! Proxies requests to extension API servers, with the authenticated user.
 //!
-//! They come as they are, watches and upgrades too; authorization was here, and is there again. What goes wrong on the way is
-//! told as upstream does: in plain text.
+//! Watches and upgrades pass through unchanged, and both servers authorize. As upstream, proxy errors are plain text.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -16,7 +15,7 @@ use trireme_https::{Pace, Upgrade};
 use trireme_machinery::status::Status;
 
 use super::Subresources;
-use super::onward::{Onward, Rest, pass, passed, query};
+use super::reverse_proxy::{ProxyTarget, Rest, pass, passed, query};
 use crate::aggregation::{Server, identity_headers};
 use crate::contract::Context;
 use crate::rest::held;
@@ -70,7 +69,7 @@ impl Subresources {
         let mut headers = passed(asked, |header| self.inner.authenticator.reads(header));
         headers.extend(identity_headers(&context.user));
         headers.extend(own_headers(context));
-        let onward = Onward {
+        let onward = ProxyTarget {
             path: format!("{}{}", asked.path(), query(asked)),
             authority: address.authority(),
             prefix: String::new(),

@@ -1,4 +1,4 @@
-//! `pods/binding`: a Pod gets its node, once.
+//! `pods/binding`: assigns a Pod to a node, once.
 
 use std::sync::Arc;
 

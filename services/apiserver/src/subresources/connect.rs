@@ -1,8 +1,7 @@
-//! `pods/exec`, `pods/attach`, `pods/portforward`: the client speaks WebSocket or SPDY with the kubelet, we carry the bytes.
+//! `pods/exec`, `pods/attach` and `pods/portforward`: relays WebSocket or SPDY between the client and the kubelet.
 //!
-//! The request to upgrade goes on to the kubelet in the same protocols; its answer comes back as it is; from then on nobody
-//! here looks at what passes. What a kubelet does not speak (the newest WebSocket protocol, before Kubernetes 1.36) it refuses,
-//! and clients ask for SPDY instead.
+//! The upgrade request and its response are forwarded, and the stream is not inspected. A kubelet rejects a protocol that
+//! it lacks, such as the newest WebSocket one before Kubernetes 1.36, and the client falls back to SPDY.
 
 use std::sync::Arc;
 

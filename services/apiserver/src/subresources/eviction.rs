@@ -1,4 +1,4 @@
-//! `pods/eviction`: a Pod goes, if its disruption budget has room for it.
+//! `pods/eviction`: deletes a Pod if its disruption budget allows it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! How a node's kubelet is reached: HTTPS with our client certificate, at the address its Node names.
+//! Connects to a kubelet over HTTPS at its Node's address, with the API server's client certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use trireme_service::tls::{self, Authorities, Identity};
 use crate::config::Config;
 use crate::contract::Objects;
 use crate::error::Error;
-use crate::needed;
-use crate::outbound::dial::{Body, Place, authority};
+use crate::outbound::dial::{Body, Endpoint, authority};
+use crate::required_kinds;
 
 /// Connects to kubelets.
 pub(crate) struct Kubelets {
@@ -75,14 +75,14 @@ impl Kubelets {
         };
         Ok(Self {
             objects,
-            nodes: needed::kind(registry, "", "nodes")?,
+            nodes: required_kinds::kind(registry, "", "nodes")?,
             tls,
             unverified,
             strangers: tls::insecure_client_config(None, &["http/1.1"]).map_err(Error::Kubelets)?,
             address_types: config.kubelet_preferred_address_types.clone(),
             port: config.kubelet_port,
             patience: config.kubelet_timeout,
-            pace: Pace(config.doors.max_connection_bytes_per_sec),
+            pace: Pace(config.listeners.max_connection_bytes_per_sec),
         })
     }
 
@@ -122,7 +122,7 @@ impl Kubelets {
             false => &self.unverified,
         };
         let tls = location.tls.then(|| (host.as_str(), config.clone()));
-        let place = Place { host, port: *port, foreign: *foreign, patience: self.patience, tls };
+        let place = Endpoint { host, port: *port, foreign: *foreign, patience: self.patience, tls };
         place.send(method, path_and_query, headers, body).await
     }
 }

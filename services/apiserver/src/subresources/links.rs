@@ -1,6 +1,6 @@
-//! Links of pages that come through a proxy: those that would lead past it lead through it.
+//! Rewrites the links in proxied HTML so that they go through the proxy.
 //!
-//! A page is changed as it comes, and only in the values of attributes that are links; everything else stays as it was written.
+//! The page is rewritten as it streams, and only link attributes change.
 
 use std::io::Write as _;
 

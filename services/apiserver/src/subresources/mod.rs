@@ -1,21 +1,8 @@
-//! What is asked of an object beside itself, and kinds that are answered and never stored.
+//! Subresources with their own handlers, and kinds that are never stored.
 //!
-//! | module | what it answers |
-//! |---|---|
-//! | [`binding`] | `pods/binding`, `bindings`: the scheduler's word |
-//! | [`eviction`] | `pods/eviction`, within the disruption budgets |
-//! | [`logs`] | `pods/log`, streamed from the kubelet |
-//! | [`connect`] | `pods/exec`, `attach`, `portforward`: bytes both ways, untouched |
-//! | [`proxy`] | `nodes/proxy`, `pods/proxy`, `services/proxy` |
-//! | [`streams`] | who may change or refuse those two |
-//! | [`onward`] | how a request goes on, and its answer comes back |
-//! | [`links`] | the links of the pages that come through a proxy |
-//! | [`aggregated`] | what other API servers answer in our place |
-//! | [`kubelet`] | how a node's kubelet is reached |
-//! | [`admitted`] | what plugins make of that which is stored nowhere |
-//!
-//! Reviews and TokenRequests are dispatched from here to [`crate::auth::reviews`] and [`crate::tokens`]. What is left
-//! (`status`, `scale`, `ephemeralcontainers`, `resize`, `finalize`, `approval`) is an update with other rules, which the engine makes.
+//! Reviews and TokenRequests are dispatched to [`crate::auth::reviews`] and [`crate::tokens`]. The other subresources
+//! (`status`, `scale`, `ephemeralcontainers`, `resize`, `finalize`, `approval`) are updates with different rules, which the
+//! engine handles.
 
 mod admitted;
 mod aggregated;
@@ -25,8 +12,8 @@ pub(crate) mod eviction;
 pub(crate) mod kubelet;
 mod links;
 pub(crate) mod logs;
-mod onward;
 pub(crate) mod proxy;
+mod reverse_proxy;
 mod streams;
 
 use std::sync::Arc;
@@ -46,8 +33,8 @@ use crate::contract::{Context, Objects, Request};
 use crate::error::Error;
 use crate::input::bodies::Bodies;
 use crate::input::decode;
-use crate::needed;
 use crate::pipeline::{Answer, Handler, ObjectAnswer, ObjectBody, dedup_owners, match_namespace, track_answered};
+use crate::required_kinds;
 use crate::tokens::issue::Terms;
 use crate::tokens::{Issuer, flags};
 use kubelet::Kubelets;
@@ -110,8 +97,8 @@ impl Subresources {
             }
         };
         let inner = Inner {
-            pods: needed::kind(&registry, "", "pods")?,
-            budgets: needed::kind(&registry, "policy", "poddisruptionbudgets")?,
+            pods: required_kinds::kind(&registry, "", "pods")?,
+            budgets: required_kinds::kind(&registry, "policy", "poddisruptionbudgets")?,
             kubelets: Kubelets::new(objects.clone(), &registry, config)?,
             bodies: Bodies::new(&registry).ok_or_else(|| missing("bodies"))?,
             reviews: Reviews::new(auth.authenticator.clone(), auth.authorizer.clone()),

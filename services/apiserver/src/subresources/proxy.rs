@@ -1,7 +1,7 @@
-//! `nodes/proxy`, `pods/proxy`, `services/proxy`: a request goes on to what the object stands for.
+//! `nodes/proxy`, `pods/proxy` and `services/proxy`.
 //!
-//! Backends are no part of the cluster: nobody can vouch for their certificates, and they are shown none of ours. Only a node's
-//! kubelet is, at its own port.
+//! Backends are untrusted: their certificates are not verified, and they receive no client certificate. The exception is a
+//! node's kubelet at its own port.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ use trireme_machinery::tree;
 use super::Subresources;
 use super::connect::{refused, with_query};
 use super::kubelet::{Kubelets, Location};
-use super::onward::{Onward, Rest, pass, passed, query};
+use super::reverse_proxy::{ProxyTarget, Rest, pass, passed, query};
 use crate::contract::{Context, RequestInfo};
 use crate::outbound::dial::is_global_unicast;
 use crate::outbound::service::ready;
@@ -162,7 +162,7 @@ async fn forward(
     }
     let asked_behind = info.parts.get(3..).unwrap_or_default().join("/");
     let prefix = info.path.trim_end_matches('/').strip_suffix(&asked_behind).unwrap_or(&info.path);
-    let onward = Onward {
+    let onward = ProxyTarget {
         path: format!("{}{query}", path(info, behind)),
         authority: location.authority(),
         prefix: prefix.trim_end_matches('/').to_owned(),

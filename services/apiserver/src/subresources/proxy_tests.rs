@@ -1,4 +1,4 @@
-//! A backend behind a certificate that nobody vouches for, asked through the proxy.
+//! Tests of the proxy against a backend with an untrusted certificate.
 
 use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::dev::{Extensions, ServerHandle};

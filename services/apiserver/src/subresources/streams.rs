@@ -1,4 +1,4 @@
-//! Who may change or refuse a stream to a Pod, a node or a Service before it is opened: those who are asked about `CONNECT`.
+//! Admission of `CONNECT` requests to Pods, nodes and Services.
 
 use std::num::IntErrorKind;
 

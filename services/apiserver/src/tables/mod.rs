@@ -1,4 +1,4 @@
-//! Objects as rows, and objects as metadata alone: what `Accept: …;as=Table` and `;as=PartialObjectMetadata` ask for.
+//! Responses for `Accept: …;as=Table` and `;as=PartialObjectMetadata`.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};

@@ -1,4 +1,4 @@
-//! What a service account token says.
+//! The claims of a service account token.
 
 use serde::{Deserialize, Deserializer, Serialize};
 

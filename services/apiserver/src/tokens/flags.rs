@@ -1,4 +1,4 @@
-//! Keys and audiences out of the flags.
+//! Loads the keys and audiences that the flags specify.
 
 use std::path::Path;
 

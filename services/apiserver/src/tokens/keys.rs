@@ -1,4 +1,4 @@
-//! Keys out of PEM files.
+//! Loads signing and verification keys from PEM files.
 
 use std::fmt;
 

@@ -1,18 +1,8 @@
-//! Service account tokens: signed, verified, issued, and their keys published.
+//! Issues and verifies service account tokens, and publishes their keys.
 //!
-//! A token is a JWT (ES256; RS256 keys of other clusters are taken too) bound to a service account and mostly to a Pod,
-//! Secret or Node: it is worth nothing once that object is gone. Nothing is kept: a token is judged by its signature,
-//! its times and the objects in the watch cache.
-//!
-//! | module | concern |
-//! |---|---|
-//! | [`flags`] | what the flags say of them |
-//! | [`keys`] | PEM keys, key ids, signing and verifying |
-//! | [`jwt`] | the three parts of a token |
-//! | [`claims`] | what is in it |
-//! | [`verify`] | whose it is, and whether it still counts |
-//! | [`issue`] | `POST …/serviceaccounts/<name>/token` |
-//! | [`publish`] | OpenID discovery and the JSON Web Key Set |
+//! A token is a JWT (ES256; other clusters' RS256 keys are accepted too). It is bound to a service account and usually to a
+//! Pod, Secret or Node, and becomes invalid when that object is deleted. Tokens are not stored: verification uses the
+//! signature, the validity period and the watch cache.
 
 pub(crate) mod claims;
 pub(crate) mod flags;

@@ -1,4 +1,4 @@
-//! How others verify our tokens: `/.well-known/openid-configuration` and `/openid/v1/jwks`.
+//! `/.well-known/openid-configuration` and `/openid/v1/jwks`, with which others verify the tokens.
 
 use serde_json::{Value, json};
 

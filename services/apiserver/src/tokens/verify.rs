@@ -1,4 +1,4 @@
-//! Whose token it is, and whether it still counts.
+//! Verifies a token and the objects that it is bound to.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::legacy::{self, LegacyClaims};
 use crate::contract::credentials::INVALID;
 use crate::contract::user::{extra, quoted_list, service_account_groups, service_account_name};
 use crate::contract::{Authenticated, Reader, UserInfo};
-use crate::memory::Memory;
+use crate::lookup_cache::LookupCache;
 
 /// By how much clocks may differ, and how long an object that is being deleted still vouches.
 const LEEWAY: i64 = 60;
@@ -33,7 +33,7 @@ pub(crate) struct ServiceAccountTokens {
     secrets: Arc<Kind>,
     nodes: Arc<Kind>,
     /// Claims by the token's digest. A signature stays good; everything else about a token is judged each time.
-    signed: Memory<Arc<Claims>, [u8; 32]>,
+    signed: LookupCache<Arc<Claims>, [u8; 32]>,
 }
 
 impl ServiceAccountTokens {
@@ -56,7 +56,7 @@ impl ServiceAccountTokens {
             pods: core("pods")?,
             secrets: core("secrets")?,
             nodes: core("nodes")?,
-            signed: Memory::new(REMEMBERED),
+            signed: LookupCache::new(REMEMBERED),
         })
     }
 

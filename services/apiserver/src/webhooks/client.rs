@@ -17,14 +17,14 @@ use trireme_service::tls::{Https, HttpsConnector, Identity, any_server, client_c
 use trireme_telemetry::Hop;
 
 use super::identity::Shown;
-use super::{Identities, Target, words};
+use super::{Identities, Target, errors};
 use crate::contract::Reader;
-use crate::memory::Memory;
+use crate::lookup_cache::LookupCache;
 use crate::outbound::dial::authority;
 use crate::outbound::trust;
 
 /// How long a webhook may take for which nobody has set a time.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// A longer answer is not read.
 const LONGEST: usize = 64 << 20;
 /// So much of an answer that is no JSON is told.
@@ -42,7 +42,7 @@ pub(crate) struct Clients {
     reader: Arc<dyn Reader>,
     identities: Arc<Identities>,
     /// One for each target and what it is shown: they differ in whom they believe, and in who we are.
-    known: Arc<Memory<Http, (Target, Shown)>>,
+    known: Arc<LookupCache<Http, (Target, Shown)>>,
 }
 
 /// Why there is no answer.
@@ -66,7 +66,7 @@ impl Clients {
     /// Finds the endpoints of Services in the cache.
     #[must_use]
     pub(crate) fn new(reader: Arc<dyn Reader>) -> Self {
-        Self { reader, identities: Arc::default(), known: Arc::new(Memory::new(MOST)) }
+        Self { reader, identities: Arc::default(), known: Arc::new(LookupCache::new(MOST)) }
     }
 
     /// The same as somebody: without, webhooks don't know who calls.
@@ -150,8 +150,8 @@ impl Clients {
             }
         };
         let broken = |error: &(dyn std::error::Error + 'static)| Failure {
-            why: words::reason(error, &address),
-            passes: words::is_reset(error),
+            why: errors::reason(error, &address),
+            passes: errors::is_reset(error),
         };
         let answer = self.client(target, shown)?.request(request).await.map_err(|error| broken(&error))?;
         let (head, body) = answer.into_parts();
@@ -171,7 +171,7 @@ impl Clients {
         let tls = client_config_with(verifier, own.as_ref(), &[]).map_err(|error| error.to_string())?;
         let name = target.service.as_ref().map(|service| service.host()).or_else(|| manner.name.clone());
         // One connection a request: HTTP/2 would send all of them to the endpoint that answered first.
-        let way = Https { name, patience: PATIENCE, plain: manner.plain, http2: false };
+        let way = Https { name, patience: TIMEOUT, plain: manner.plain, http2: false };
         let connector = way.connector(Arc::unwrap_or_clone(tls)).map_err(|error| error.to_string())?;
         let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
         self.known.keep(key, client.clone());

@@ -1,7 +1,7 @@
-//! Who we are towards webhooks: the users of a kubeconfig, each named by the webhooks that it is for.
+//! The client credentials for webhooks: a kubeconfig's users, each named after the webhooks it applies to.
 //!
-//! A name is host and port, the host alone for port 443, or either with a star for its first parts; `*` is for all others. Files that a
-//! user names are read at every call, so that renewed certificates and tokens count at once.
+//! A name is `host:port`, or only the host for port 443. A `*` replaces leading labels, and alone it is the default.
+//! Credential files are read on every call, so that renewals apply immediately.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

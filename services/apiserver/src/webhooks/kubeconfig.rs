@@ -1,4 +1,4 @@
-//! The kubeconfigs that name webhooks, and who somebody is there.
+//! Parses the kubeconfigs that locate webhooks and hold credentials for them.
 
 use std::path::{Path, PathBuf};
 

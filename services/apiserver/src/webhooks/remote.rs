@@ -1,4 +1,4 @@
-//! A server that a kubeconfig names, and who we are there.
+//! Calls the server of a kubeconfig's current context, with retries.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use trireme_machinery::patch::merge;
 
 use super::client::Failure;
 use super::kubeconfig::{self, Cluster, Context, File, either};
-use super::target::Manner;
+use super::target::ConnectionOptions;
 use super::{Clients, Identities, Target};
 
 /// How often it is tried.
@@ -32,7 +32,7 @@ pub(crate) struct Remote {
 
 /// How long one waits for it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience {
+pub(crate) struct RetryPolicy {
     /// How long one try may take.
     pub(crate) once: Duration,
     /// The pause after the first try.
@@ -74,7 +74,7 @@ impl Remote {
     }
 
     /// Posts a body until there is an answer, or it was tried often enough.
-    pub(crate) async fn ask(&self, body: Bytes, deadline: Instant, patience: &Patience) -> Result<Bytes, String> {
+    pub(crate) async fn ask(&self, body: Bytes, deadline: Instant, patience: &RetryPolicy) -> Result<Bytes, String> {
         let mut pause = patience.pause.min(LONGEST);
         for _ in 1..TRIES {
             let Failure { why, passes } = match self.once(&body, deadline, patience).await {
@@ -92,7 +92,7 @@ impl Remote {
         self.once(&body, deadline, patience).await.map_err(|failure| failure.why)
     }
 
-    async fn once(&self, body: &Bytes, deadline: Instant, patience: &Patience) -> Result<Bytes, Failure> {
+    async fn once(&self, body: &Bytes, deadline: Instant, patience: &RetryPolicy) -> Result<Bytes, Failure> {
         let until = deadline.min(Instant::now() + patience.once);
         self.clients.answer(&self.target, body.clone(), until, true).await
     }
@@ -116,7 +116,7 @@ fn target(cluster: Cluster, base: &Path) -> Result<Target, String> {
     }
     let authorities = either(&cluster.certificate_authority_data, &cluster.certificate_authority, base)?;
     let name = Some(cluster.tls_server_name).filter(|name| !name.is_empty());
-    let manner = Manner { plain: false, unverified: cluster.insecure_skip_tls_verify, name };
+    let manner = ConnectionOptions { plain: false, unverified: cluster.insecure_skip_tls_verify, name };
     Target::of_server(&cluster.server, authorities.unwrap_or_default(), manner)
 }
 
@@ -181,7 +181,7 @@ mod tests {
 
     #[tokio::test]
     async fn it_is_tried_five_times_at_most() {
-        let patience = Patience { once: Duration::from_secs(30), pause: Duration::from_millis(1), always: false };
+        let patience = RetryPolicy { once: Duration::from_secs(30), pause: Duration::from_millis(1), always: false };
         for (code, always, well_after, calls) in
             [(500, false, 2, 3), (500, false, 9, 5), (400, false, 2, 1), (400, true, 2, 3)]
         {
@@ -193,7 +193,7 @@ mod tests {
             let server = Loopback::start(answer).await;
             let remote = Remote::load(&clients(), &server.kubeconfig()).unwrap();
             let deadline = Instant::now() + Duration::from_secs(60);
-            let answer = remote.ask("{}".into(), deadline, &Patience { always, ..patience }).await;
+            let answer = remote.ask("{}".into(), deadline, &RetryPolicy { always, ..patience }).await;
             assert_eq!((answer.is_ok(), server.heard().len()), (calls == 3, calls), "{code}: {answer:?}");
             assert_eq!(server.callers(), vec!["Bearer ours"; calls], "the current context says who we are");
         }

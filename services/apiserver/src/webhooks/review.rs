@@ -1,4 +1,4 @@
-//! What the reviews of admission and of conversion have in common: an answer has to be one to what was asked.
+//! The checks that admission and conversion reviews share: a response must match its request.
 
 use serde::Deserialize;
 use trireme_machinery::go::quote;

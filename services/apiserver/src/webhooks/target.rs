@@ -1,4 +1,4 @@
-//! Where a webhook is.
+//! A webhook's location, from its `clientConfig`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,12 +22,12 @@ pub(crate) struct Target {
     /// Whose certificates it may have, as PEM; empty: whom the machine believes.
     pub(super) authorities: Vec<u8>,
     /// What else a kubeconfig says of it.
-    pub(super) manner: Manner,
+    pub(super) manner: ConnectionOptions,
 }
 
 /// How a server is spoken to that is not one of the API's webhooks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct Manner {
+pub(super) struct ConnectionOptions {
     /// Without TLS.
     pub(super) plain: bool,
     /// Whoever it is.
@@ -50,7 +50,7 @@ impl Target {
                 path: clean(&text(&config["service"]["path"])),
                 service: Some(service),
                 authorities,
-                manner: Manner::default(),
+                manner: ConnectionOptions::default(),
             });
         }
         let url = text(&config["url"]);
@@ -59,11 +59,11 @@ impl Target {
         }
         let url = Url::parse(&url).map_err(|error| format!("Unparsable URL: {error}"))?;
         let (origin, path) = (origin(&url), clean(url.path()));
-        Ok(Self { origin, path, service: None, authorities, manner: Manner::default() })
+        Ok(Self { origin, path, service: None, authorities, manner: ConnectionOptions::default() })
     }
 
     /// Reads the `server` of a kubeconfig.
-    pub(super) fn of_server(server: &str, authorities: Vec<u8>, manner: Manner) -> Result<Self, String> {
+    pub(super) fn of_server(server: &str, authorities: Vec<u8>, manner: ConnectionOptions) -> Result<Self, String> {
         let url = Url::parse(server).map_err(|error| format!("Unparsable URL: {error}"))?;
         let plain = match url.scheme() {
             "https" => false,
@@ -71,7 +71,7 @@ impl Target {
             other => return Err(format!("nothing is posted by {other:?}")),
         };
         let (origin, path) = (origin(&url), clean(url.path()));
-        Ok(Self { origin, path, service: None, authorities, manner: Manner { plain, ..manner } })
+        Ok(Self { origin, path, service: None, authorities, manner: ConnectionOptions { plain, ..manner } })
     }
 
     /// Host and port, which is named always.

@@ -1,11 +1,11 @@
-//! A webhook of a test's own, and the kubeconfig that names it.
+//! A local webhook for tests, and its kubeconfig.
 
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::auth::site::Site;
+use crate::auth::test_server::Site;
 
 /// A running webhook. It speaks HTTP without TLS.
 pub(crate) struct Loopback {

@@ -1,4 +1,4 @@
-//! What `authorizer` answers: the API server's own authorizers, asked for the caller.
+//! The CEL variable `authorizer`, backed by the API server's authorizers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,18 +7,18 @@ use trireme_cel::Value;
 use trireme_cel::authorizer::{self as cel, Answer, Question};
 
 use crate::admission::Attributes;
-use crate::auth::{self, Judge, Selectors};
+use crate::auth::{self, Decider, Selectors};
 use crate::contract::UserInfo;
 use crate::contract::user::{service_account_groups, service_account_name};
 
 /// Whom expressions ask.
 struct Access {
-    judge: Judge,
+    judge: Decider,
     caller: UserInfo,
 }
 
 /// `authorizer`, and `authorizer.requestResource`: the same about what the request is for.
-pub(super) fn values(judge: &Judge, attributes: &Attributes<'_>) -> [Value; 2] {
+pub(super) fn values(judge: &Decider, attributes: &Attributes<'_>) -> [Value; 2] {
     let access = Access { judge: judge.clone(), caller: attributes.context.user.clone() };
     let access: Arc<dyn cel::Authorizer> = Arc::new(access);
     let about = Question {

@@ -1,4 +1,4 @@
-//! Expressions as they were written, ready to run.
+//! Compiled expressions and `variables`.
 
 use std::sync::Arc;
 

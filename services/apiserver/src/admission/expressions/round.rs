@@ -1,4 +1,4 @@
-//! Expressions about one write, run one after the other.
+//! Evaluates the expressions for one write in order, with a shared cost budget.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};

@@ -5,8 +5,8 @@ use trireme_cel::{Meter, Type, Value, limit};
 use trireme_kinds::admission::Names;
 
 use super::*;
-use crate::admission::seen::{Seen, Shown};
 use crate::admission::testing::{Behind, Write, authorizer};
+use crate::admission::versioned::{Seen, Shown};
 use crate::auth::authorizer::{Link, Member};
 use crate::auth::configuration::{ConnectionInfo, Hook};
 use crate::auth::testing::Objects;

@@ -1,8 +1,7 @@
-//! Which writes somebody is asked about: a webhook by its `rules`, a policy by its `matchConstraints`, a binding by its
-//! `matchResources`.
+//! Selects the writes that a webhook, a policy or a binding applies to.
 //!
-//! A write is meant if a rule means its resource (or, with `matchPolicy: Equivalent`, another version or group under which the
-//! same objects are served), no excluding rule does, and its namespace and its object have the labels that are selected.
+//! A write matches if a rule covers its resource (or, with `matchPolicy: Equivalent`, another group or version of the same
+//! objects), no exclusion rule does, and its namespace and object match the label selectors.
 
 mod rule;
 

@@ -1,4 +1,4 @@
-//! One rule: which operations on which resources it means.
+//! Matches one rule against an operation and a resource.
 
 use serde_json::Value;
 use trireme_kinds::Kind;

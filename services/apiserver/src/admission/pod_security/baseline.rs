@@ -1,12 +1,12 @@
-//! What nobody but the privileged may do.
+//! The checks of the baseline level.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 use trireme_machinery::go;
 
+use super::messages::{bad_field, containers, named, plural, quoted, setters, text};
 use super::standard::{Pod, Violation};
-use super::words::{bad_field, containers, named, plural, quoted, setters, text};
 use crate::pod::{self, items};
 
 const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";

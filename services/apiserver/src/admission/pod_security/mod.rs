@@ -1,14 +1,14 @@
-//! PodSecurity: the Pod Security Standards, as a namespace's labels ask for them.
+//! PodSecurity: applies the Pod Security Standards that a namespace's labels select.
 //!
-//! `enforce` refuses Pods; `warn` and `audit` speak, and look at the Pods that workloads will make as well.
+//! `enforce` rejects Pods. `warn` and `audit` only report violations, and also check the Pod templates of workloads.
 
 mod baseline;
+mod existing_pods;
+mod messages;
 mod policies;
-mod present;
 mod restricted;
 mod settings;
 mod standard;
-mod words;
 
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ impl PodSecurity {
             return Ok(());
         }
         let pods = self.objects.reader().list(&self.pods, Some(name));
-        for warning in present::warnings(&new, name, &pods, attributes.context.deadline).await {
+        for warning in existing_pods::warnings(&new, name, &pods, attributes.context.deadline).await {
             attributes.context.warn(warning);
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! What a namespace asks for: its labels, and what holds where they say nothing.
+//! A namespace's levels, from its labels and the configured defaults.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;

@@ -1,12 +1,12 @@
-//! What a Pod must do to be hardened.
+//! The checks of the restricted level.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
 use super::baseline::{any_proc_mount, confines};
+use super::messages::{bad_field, containers, named, plural, quoted, setters, text};
 use super::standard::{Pod, Violation};
-use super::words::{bad_field, containers, named, plural, quoted, setters, text};
 use crate::pod::{self, items};
 
 pub(super) fn privilege_escalation(pod: &Pod<'_>) -> Option<Violation> {

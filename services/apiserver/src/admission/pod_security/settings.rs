@@ -1,4 +1,4 @@
-//! `PodSecurityConfiguration`: what holds where a namespace's labels say nothing, and whom the standards are not for.
+//! `PodSecurityConfiguration`: the default levels and the exemptions.
 
 use std::collections::HashSet;
 

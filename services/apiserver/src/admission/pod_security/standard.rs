@@ -1,4 +1,4 @@
-//! A level in a version, and what it asks of a Pod.
+//! Evaluates a Pod against one version of a level.
 
 use std::fmt;
 

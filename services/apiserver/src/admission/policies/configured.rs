@@ -1,4 +1,4 @@
-//! The policies that there are, compiled, each with its bindings.
+//! The compiled policies and their bindings.
 
 use std::collections::HashMap;
 use std::sync::Arc;

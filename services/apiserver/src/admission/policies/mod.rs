@@ -1,14 +1,8 @@
-//! MutatingAdmissionPolicy and ValidatingAdmissionPolicy: expressions that change or refuse a write.
+//! MutatingAdmissionPolicy and ValidatingAdmissionPolicy.
 //!
-//! | module | what it is |
-//! |---|---|
-//! | [`configured`] | the policies that there are, compiled, each with its bindings |
-//! | [`params`] | the objects that a binding names as parameters |
-//! | [`validating`], [`validations`], [`report`] | the plugin that refuses, what one policy says, and what all said becomes |
-//! | [`mutating`], [`mutations`] | the plugin that changes, and how one expression changes an object |
-//!
-//! A policy is asked once for each of its bindings that means the write, and for each of that binding's parameters. What can't be
-//! asked refuses the write unless its `failurePolicy` is Ignore. Upstream: `k8s.io/apiserver/pkg/admission/plugin/policy`.
+//! A policy is evaluated once for each binding that matches the write, and for each of that binding's parameters. An
+//! evaluation error rejects the write unless the `failurePolicy` is Ignore. Upstream:
+//! `k8s.io/apiserver/pkg/admission/plugin/policy`.
 
 mod configured;
 pub(crate) mod mutating;
@@ -28,7 +22,7 @@ use trireme_machinery::tree;
 use super::Attributes;
 use super::expressions::Given;
 use super::matching::{self, Criteria, Matched, Matcher};
-use super::seen::Seen;
+use super::versioned::Seen;
 use crate::auth::Authorizer;
 use crate::contract::Objects;
 use crate::conversion::Converter;
@@ -37,7 +31,7 @@ use params::Param;
 
 /// What both plugins judge with.
 #[derive(Clone)]
-pub(crate) struct Judging {
+pub(crate) struct PolicyEvaluator {
     /// Reads policies and parameters.
     pub(crate) objects: Arc<dyn Objects>,
     /// Which writes a policy means.
@@ -50,7 +44,7 @@ pub(crate) struct Judging {
 
 /// The policies of one kind.
 struct Policies<R> {
-    judging: Judging,
+    judging: PolicyEvaluator,
     configured: Configured<R>,
 }
 
@@ -82,7 +76,7 @@ fn is_exempt(attributes: &Attributes<'_>) -> bool {
 // === impl Policies ===
 
 impl<R: Rules> Policies<R> {
-    fn new(judging: Judging, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
+    fn new(judging: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
         let configured = Configured::new(judging.objects.clone(), policies, bindings);
         Self { judging, configured }
     }

@@ -1,4 +1,4 @@
-//! MutatingAdmissionPolicy: expressions may change an object, one after the other.
+//! The MutatingAdmissionPolicy plugin.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use trireme_machinery::go::quote;
 use trireme_machinery::status::{Reason, Status};
 
 use super::mutations::{Failed, Mutations};
-use super::{Denial, Invocation, Judging, Policies};
-use crate::admission::seen::{Seen, Shown};
+use super::{Denial, Invocation, Policies, PolicyEvaluator};
+use crate::admission::versioned::{Seen, Shown};
 use crate::admission::{Attributes, Operation, Plugin};
 
 /// The plugin.
@@ -24,7 +24,7 @@ pub(crate) struct MutatingAdmissionPolicy {
 impl MutatingAdmissionPolicy {
     /// Asks these kinds of policies and bindings.
     #[must_use]
-    pub(crate) fn new(judging: Judging, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
+    pub(crate) fn new(judging: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
         Self { policies: Policies::new(judging, policies, bindings) }
     }
 

@@ -1,4 +1,4 @@
-//! How an expression of a MutatingAdmissionPolicy changes an object.
+//! Applies one mutation of a MutatingAdmissionPolicy to an object.
 
 use serde_json::{Map, Value as Json, json};
 use trireme_cel::{Meter, Type, Value, limit, to_json};

@@ -9,7 +9,7 @@ use trireme_machinery::labels::Selector;
 use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
-use super::Judging;
+use super::PolicyEvaluator;
 use crate::contract::Stored;
 use crate::conversion::{self, is_by_webhook};
 
@@ -55,7 +55,7 @@ impl ParamRef {
     /// The parameters for a write in `namespace`.
     pub(super) async fn find(
         &self,
-        judging: &Judging,
+        judging: &PolicyEvaluator,
         kind: &Arc<Kind>,
         namespace: &str,
     ) -> Result<Vec<Param>, String> {
@@ -95,7 +95,7 @@ impl ParamRef {
     /// The only one.
     async fn get(
         &self,
-        judging: &Judging,
+        judging: &PolicyEvaluator,
         kind: &Arc<Kind>,
         namespace: &str,
         name: &str,
@@ -109,7 +109,7 @@ impl ParamRef {
 }
 
 /// A stored object in the version that the policy names.
-async fn in_version(judging: &Judging, kind: &Kind, stored: &Stored) -> Result<Json, Status> {
+async fn in_version(judging: &PolicyEvaluator, kind: &Kind, stored: &Stored) -> Result<Json, Status> {
     let object = stored.value();
     if meta::api_version(&object) == kind.api_version() {
         return Ok(object);

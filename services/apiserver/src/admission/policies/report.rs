@@ -1,4 +1,4 @@
-//! What becomes of all that policies say about a write: warnings, audit annotations, and at most one refusal.
+//! Turns the results of all policies into warnings, audit annotations and at most one rejection.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 use trireme_machinery::go;
 use trireme_machinery::status::{Reason, Status};
 
-use super::validations::{Judgement, Validations};
+use super::validations::{Evaluation, Validations};
 use super::{Denial, Invocation};
 use crate::admission::Attributes;
 use crate::contract::Context;
@@ -23,7 +23,7 @@ const MAX_VALUE: usize = 10 << 10;
 pub(super) struct Report {
     /// The first no is the one that the client hears.
     refusal: Option<Denial>,
-    failures: Vec<Told>,
+    failures: Vec<Failure>,
     /// The different values of each audit annotation.
     annotations: BTreeMap<String, Vec<String>>,
 }
@@ -31,7 +31,7 @@ pub(super) struct Report {
 /// A failure as audit events have it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Told {
+struct Failure {
     message: String,
     policy: String,
     binding: String,
@@ -48,7 +48,7 @@ impl Report {
     }
 
     /// Takes what a policy says. Its binding decides what becomes of a no.
-    pub(super) fn add(&mut self, context: &Context, asked: &Invocation<'_, Validations>, judgement: Judgement) {
+    pub(super) fn add(&mut self, context: &Context, asked: &Invocation<'_, Validations>, judgement: Evaluation) {
         let (policy, binding) = (&asked.policy.name, &asked.binding.name);
         for failure in judgement.failures {
             for action in &asked.binding.actions {
@@ -58,7 +58,7 @@ impl Report {
                         "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{binding}': {}",
                         failure.message
                     )),
-                    "Audit" => self.failures.push(Told {
+                    "Audit" => self.failures.push(Failure {
                         message: failure.message.clone(),
                         policy: policy.clone(),
                         binding: binding.clone(),

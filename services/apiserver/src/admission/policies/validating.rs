@@ -1,4 +1,4 @@
-//! ValidatingAdmissionPolicy: expressions may refuse an object.
+//! The ValidatingAdmissionPolicy plugin.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use trireme_machinery::status::Status;
 
 use super::report::Report;
 use super::validations::Validations;
-use super::{Judging, Policies};
+use super::{Policies, PolicyEvaluator};
 use crate::admission::expressions::Given;
 use crate::admission::{Attributes, Operation, Plugin};
 
@@ -23,7 +23,7 @@ pub(crate) struct ValidatingAdmissionPolicy {
 impl ValidatingAdmissionPolicy {
     /// Asks these kinds of policies and bindings.
     #[must_use]
-    pub(crate) fn new(judging: Judging, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
+    pub(crate) fn new(judging: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
         Self { policies: Policies::new(judging, policies, bindings) }
     }
 }

@@ -1,4 +1,4 @@
-//! What a ValidatingAdmissionPolicy says about a write.
+//! Evaluates the validations of one ValidatingAdmissionPolicy.
 
 use serde_json::Value as Json;
 use trireme_cel::{Meter, Type, Value, limit};
@@ -32,7 +32,7 @@ struct Annotation {
 
 /// What a policy says.
 #[derive(Debug, Default)]
-pub(super) struct Judgement {
+pub(super) struct Evaluation {
     pub(super) failures: Vec<Failure>,
     /// Audit annotations: keys and values.
     pub(super) annotations: Vec<(String, String)>,
@@ -68,17 +68,17 @@ impl Rules for Validations {
 
 impl Policy<Validations> {
     /// Judges a write. `asked` is what the match conditions are given, `given` what the rest is.
-    pub(super) fn judge(&self, asked: &Given, given: &Given) -> Judgement {
+    pub(super) fn judge(&self, asked: &Given, given: &Given) -> Evaluation {
         match self.conditions.hold(asked, &self.variables) {
             Ok(true) => {}
-            Ok(false) => return Judgement::default(),
+            Ok(false) => return Evaluation::default(),
             Err(why) => return self.failed(why),
         }
         let failures = match self.failures(given) {
             Ok(failures) => failures,
             Err(spent) => return self.failed(spent.to_string()),
         };
-        let mut judgement = Judgement { failures, ..Judgement::default() };
+        let mut judgement = Evaluation { failures, ..Evaluation::default() };
         match self.annotate(&given.without_access(), &mut judgement) {
             Ok(()) => judgement,
             Err(spent) => self.failed(spent.to_string()),
@@ -86,9 +86,9 @@ impl Policy<Validations> {
     }
 
     /// The judgement where there can be none.
-    fn failed(&self, why: String) -> Judgement {
+    fn failed(&self, why: String) -> Evaluation {
         let failure = (!self.may_fail).then_some(Failure { index: 0, message: why, reason: Reason::Invalid });
-        Judgement { failures: failure.into_iter().collect(), ..Judgement::default() }
+        Evaluation { failures: failure.into_iter().collect(), ..Evaluation::default() }
     }
 
     fn failures(&self, given: &Given) -> Result<Vec<Failure>, Spent> {
@@ -120,7 +120,7 @@ impl Policy<Validations> {
         Ok(failures.collect())
     }
 
-    fn annotate(&self, given: &Given, judgement: &mut Judgement) -> Result<(), Spent> {
+    fn annotate(&self, given: &Given, judgement: &mut Evaluation) -> Result<(), Spent> {
         let mut round = Round::new(given.clone(), &self.variables, Meter::new(limit::REQUEST));
         for Annotation { key, value } in &self.rules.annotations {
             match round.value(value)? {

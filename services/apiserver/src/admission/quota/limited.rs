@@ -1,4 +1,4 @@
-//! `limitedResources`: what nobody may use unless a quota covers it.
+//! `limitedResources`: resources that may be used only if a quota covers them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! One webhook, asked about one write.
+//! Calls one webhook for one write.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -10,11 +10,11 @@ use uuid::Uuid;
 
 use super::super::Attributes;
 use super::super::matching::Matched;
-use super::super::seen::Seen;
+use super::super::versioned::Seen;
 use super::configured::Webhook;
-use super::review::{self, Answered, Verdict, Version};
+use super::review::{self, ReviewResponse, Verdict, Version};
 use crate::webhooks::Clients;
-use crate::webhooks::client::PATIENCE;
+use crate::webhooks::client::TIMEOUT;
 
 /// Why a write does not go on.
 #[derive(Debug)]
@@ -56,8 +56,8 @@ impl Call<'_> {
         let span = context.step("admit.webhook");
         span.attribute("configuration", webhook.configuration.clone());
         span.attribute("webhook", webhook.name.clone());
-        let deadline = context.deadline.min(Instant::now() + webhook.timeout.unwrap_or(PATIENCE));
-        let answer = clients.post::<Answered>(target, question.into(), deadline, true).instrument(span).await;
+        let deadline = context.deadline.min(Instant::now() + webhook.timeout.unwrap_or(TIMEOUT));
+        let answer = clients.post::<ReviewResponse>(target, question.into(), deadline, true).instrument(span).await;
         let answer = answer.map_err(|why| Refusal::Unanswered(format!("failed to call webhook: {why}")))?;
         let verdict = answer
             .verify(version, &uid, self.mutating)

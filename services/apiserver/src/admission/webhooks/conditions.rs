@@ -7,7 +7,7 @@ use trireme_machinery::status::Status;
 use super::super::Attributes;
 use super::super::expressions::Given;
 use super::super::matching::Matched;
-use super::super::seen::Seen;
+use super::super::versioned::Seen;
 use super::configured::Webhook;
 use crate::auth::Authorizer;
 

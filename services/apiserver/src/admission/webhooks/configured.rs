@@ -1,4 +1,4 @@
-//! The webhooks that there are, in the order in which they are asked.
+//! The configured webhooks, in the order in which they are called.
 
 use std::collections::HashMap;
 use std::sync::Arc;

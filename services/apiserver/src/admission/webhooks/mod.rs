@@ -1,15 +1,7 @@
-//! MutatingAdmissionWebhook and ValidatingAdmissionWebhook: others are asked about a write.
+//! MutatingAdmissionWebhook and ValidatingAdmissionWebhook.
 //!
-//! | module | what it is |
-//! |---|---|
-//! | [`configured`] | the webhooks that there are, in their order |
-//! | [`conditions`] | their `matchConditions` |
-//! | [`review`] | what is asked, and whether the answer is one |
-//! | [`call`] | one webhook asked about one write |
-//! | [`mutating`], [`validating`] | the plugins: one after the other, and all at once |
-//!
-//! Invariants: a webhook that cannot be asked refuses the write unless its `failurePolicy` is Ignore; nobody is asked about
-//! what [`super::matching::is_exempt`] names; every call ends with the request's deadline.
+//! A failed call rejects the write unless the webhook's `failurePolicy` is Ignore. No webhook is called for the resources
+//! of [`super::matching::is_exempt`], and no call outlives the request's deadline.
 
 mod call;
 mod conditions;
@@ -29,7 +21,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 
 use super::matching::{Matched, Matcher, is_exempt};
-use super::seen::Seen;
+use super::versioned::Seen;
 use super::{Attributes, configuration};
 use crate::auth::Authorizer;
 use crate::contract::Objects;
@@ -39,7 +31,7 @@ use configured::{Configured, Webhook};
 
 /// What both plugins ask with.
 #[derive(Clone)]
-pub(crate) struct Asking {
+pub(crate) struct WebhookDispatcher {
     /// Whom a rule means.
     pub(crate) matcher: Matcher,
     /// Who calls.
@@ -59,14 +51,14 @@ struct Settings {
 
 /// The webhooks of one kind of configuration.
 struct Webhooks {
-    asking: Asking,
+    asking: WebhookDispatcher,
     configured: Configured,
 }
 
 // === impl Webhooks ===
 
 impl Webhooks {
-    fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: Asking) -> Self {
+    fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: WebhookDispatcher) -> Self {
         Self { asking, configured: Configured::new(objects, configurations) }
     }
 

@@ -1,7 +1,7 @@
-//! MutatingAdmissionWebhook: others may change an object, one after the other.
+//! MutatingAdmissionWebhook: calls the webhooks one after another.
 //!
-//! What one changes the next one sees, decoded and defaulted again. Audit events tell that something was changed, and from the level
-//! Request on also what.
+//! Each sees the previous one's changes, decoded and defaulted again. Audit events record that the object changed and, from
+//! the level Request on, the patch.
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 
 use super::super::matching::Matched;
-use super::super::seen::Seen;
+use super::super::versioned::Seen;
 use super::super::{Attributes, Plugin};
 use super::call::{self, Call, Refusal};
 use super::configured::Webhook;
 use super::review::Verdict;
-use super::{Asking, Webhooks};
+use super::{WebhookDispatcher, Webhooks};
 use crate::contract::Objects;
 use crate::contract::record::Level;
 use crate::input::decode;
@@ -52,7 +52,7 @@ struct Changed {
 impl MutatingAdmissionWebhook {
     /// Asks the webhooks of these `configurations`.
     #[must_use]
-    pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: Asking) -> Self {
+    pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: WebhookDispatcher) -> Self {
         Self { webhooks: Webhooks::new(objects.clone(), configurations, asking), objects }
     }
 

@@ -1,4 +1,4 @@
-//! AdmissionReview: what a webhook is asked, and whether its answer is one.
+//! Builds an AdmissionReview and validates the response.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use trireme_machinery::status::Status;
 use super::super::Attributes;
 use super::super::matching::Matched;
 use super::super::request::Request;
-use super::super::seen::Seen;
+use super::super::versioned::Seen;
 use crate::webhooks::review::{Review, check_uid};
 
 const GROUP: &str = "admission.k8s.io";
@@ -29,7 +29,7 @@ pub(super) enum Version {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Asked<'a> {
+struct ReviewRequest<'a> {
     kind: &'static str,
     api_version: String,
     request: Question<'a>,
@@ -47,7 +47,7 @@ struct Question<'a> {
 
 /// An answer as it came.
 #[derive(Debug, Deserialize)]
-pub(super) struct Answered(Review<Response>);
+pub(super) struct ReviewResponse(Review<Response>);
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -109,7 +109,7 @@ pub(super) fn ask(
     attributes: &Attributes<'_>,
     seen: &Seen<'_>,
 ) -> Vec<u8> {
-    let review = Asked {
+    let review = ReviewRequest {
         kind: KIND,
         api_version: format!("{GROUP}/{}", version.as_str()),
         request: Question {
@@ -124,7 +124,7 @@ pub(super) fn ask(
 
 // === impl Answered ===
 
-impl Answered {
+impl ReviewResponse {
     /// What the answer says, or why it is none. `mutating`: whether a patch may be in it.
     pub(super) fn verify(self, version: Version, uid: &str, mutating: bool) -> Result<Verdict, String> {
         let Self(mut review) = self;

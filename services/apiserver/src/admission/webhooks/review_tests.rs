@@ -2,14 +2,14 @@ use serde_json::json;
 use trireme_kinds::Registry;
 
 use super::*;
-use crate::admission::seen::Shown;
+use crate::admission::versioned::Shown;
 use crate::admission::{Operation, Reinvocation, Versions};
 use crate::contract::{Context, RequestInfo, UserInfo};
 
 const UID: &str = "u-1";
 
 fn verify(version: Version, mutating: bool, answer: Value) -> Result<Verdict, String> {
-    serde_json::from_value::<Answered>(answer).unwrap().verify(version, UID, mutating)
+    serde_json::from_value::<ReviewResponse>(answer).unwrap().verify(version, UID, mutating)
 }
 
 /// The cases of upstream's `TestVerifyAdmissionResponse`, and its words.

@@ -1,4 +1,4 @@
-//! ValidatingAdmissionWebhook: others may refuse an object, all asked at once.
+//! ValidatingAdmissionWebhook: calls the webhooks concurrently.
 
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 
 use super::super::matching::Matched;
-use super::super::seen::Seen;
+use super::super::versioned::Seen;
 use super::super::{Attributes, Operation, Plugin};
 use super::call::{self, Call, Refusal};
 use super::configured::Webhook;
-use super::{Asking, Webhooks};
+use super::{WebhookDispatcher, Webhooks};
 use crate::contract::Objects;
 
 /// What the keys of audit annotations begin with.
@@ -30,7 +30,7 @@ pub(crate) struct ValidatingAdmissionWebhook {
 impl ValidatingAdmissionWebhook {
     /// Asks the webhooks of these `configurations`.
     #[must_use]
-    pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: Asking) -> Self {
+    pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: WebhookDispatcher) -> Self {
         Self { webhooks: Webhooks::new(objects, configurations, asking) }
     }
 

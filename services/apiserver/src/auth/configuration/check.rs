@@ -1,4 +1,4 @@
-//! What is wrong with an AuthorizationConfiguration, in the words of upstream's `ValidateAuthorizationConfiguration`.
+//! Validates an AuthorizationConfiguration, with the messages of upstream's `ValidateAuthorizationConfiguration`.
 
 use std::collections::HashSet;
 use std::path::Path as FilePath;

@@ -1,4 +1,4 @@
-//! What a pod or a volume refers to.
+//! The objects that a Pod or a volume refers to.
 
 use serde_json::Value;
 use trireme_machinery::tree::items;

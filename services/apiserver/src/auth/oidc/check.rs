@@ -1,4 +1,4 @@
-//! What is wrong with an AuthenticationConfiguration, in upstream's words.
+//! Validates an AuthenticationConfiguration, with upstream's messages.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go::quote;

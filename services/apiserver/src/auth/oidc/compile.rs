@@ -1,4 +1,4 @@
-//! From what is written of an issuer's tokens to rules that run.
+//! Compiles an issuer's claim mappings and validation rules.
 
 use std::sync::{Arc, LazyLock};
 

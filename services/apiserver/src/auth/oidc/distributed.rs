@@ -1,4 +1,4 @@
-//! Groups that a token does not name itself: it says where they are to be asked for (OpenID Connect Core 1.0, section 5.6.2).
+//! Resolves distributed group claims (OpenID Connect Core 1.0, section 5.6.2).
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
-//! The tokens of one issuer.
+//! Authenticates the tokens of one issuer.
 
 use tokio::time::Instant;
 
 use super::Own;
 use super::distributed::Distributed;
-use super::measures::{self, Fetches};
+use super::instrumentation::{self, Fetches};
 use super::provider::{Provider, Terms, issuer_of};
 use super::rules::Rules;
 use super::settings::Jwt;
@@ -48,7 +48,7 @@ impl Issuer {
         }
         let began = Instant::now();
         let user = self.user(token).await;
-        measures::judged(&self.url, user.is_ok(), began.elapsed());
+        instrumentation::judged(&self.url, user.is_ok(), began.elapsed());
         user.map(Some)
     }
 

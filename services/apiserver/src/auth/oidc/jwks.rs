@@ -1,6 +1,6 @@
-//! The keys of an issuer, and what they verify.
+//! An issuer's JSON Web Key Set, and signature verification.
 //!
-//! Not there is ES512: `ring` has no P-521.
+//! ES512 is unsupported, because `ring` has no P-521.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,27 +1,16 @@
-//! Tokens of OpenID Connect: issuers that are believed, and how their claims become users.
+//! OpenID Connect authentication.
 //!
-//! Who they are is in `--authentication-config`, or in the flags `--oidc-*`. An issuer is asked for its keys when a token comes that
-//! those we know don't verify; everything else about a token is judged here.
-//!
-//! | module | concern |
-//! |---|---|
-//! | [`settings`] | an AuthenticationConfiguration as it is written |
-//! | [`check`], [`compile`] | what is wrong with it; its expressions |
-//! | [`rules`] | from claims to a user |
-//! | [`web`], [`jwks`], [`provider`] | an issuer's documents, its keys, and whether it signed a token |
-//! | [`distributed`] | groups that a token leaves to be asked for elsewhere |
-//! | [`issuer`] | one issuer's tokens |
-//! | [`keeper`] | the file, read again when it changes |
-//! | [`measures`] | metrics, as upstream names them |
+//! Issuers are configured by `--authentication-config` or the `--oidc-*` flags. An issuer's keys are fetched when no cached
+//! key verifies a token; everything else is checked locally.
 
 mod check;
 mod compile;
 mod distributed;
+mod instrumentation;
 mod issuer;
 mod jwks;
-mod keeper;
-mod measures;
 mod provider;
+mod reloader;
 mod rules;
 pub(crate) mod settings;
 mod web;
@@ -33,11 +22,11 @@ use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use futures::future::join_all;
 
-use super::remote::{Answer, Voucher};
+use super::remote::{Answer, RemoteAuthenticator};
 use crate::contract::Authenticated;
 use issuer::Issuer;
 pub(crate) use jwks::ALGORITHMS;
-pub(crate) use keeper::Keeper;
+pub(crate) use reloader::Reloader;
 pub(crate) use settings::Settings;
 
 /// What issuers have to know of this server.
@@ -59,9 +48,9 @@ pub(crate) struct Issuers {
 }
 
 /// Believes the issuers of `settings`, which `file` says if it is there. The keeper has to run.
-pub(crate) fn believe(settings: Settings, file: Option<&Path>, own: Own) -> Result<(Arc<Issuers>, Keeper), String> {
+pub(crate) fn believe(settings: Settings, file: Option<&Path>, own: Own) -> Result<(Arc<Issuers>, Reloader), String> {
     let issuers = Arc::new(Issuers { issuers: ArcSwap::from_pointee(made(&settings, &own)?), own });
-    let keeper = Keeper::new(issuers.clone(), file, settings);
+    let keeper = Reloader::new(issuers.clone(), file, settings);
     Ok((issuers, keeper))
 }
 
@@ -77,7 +66,7 @@ async fn are_ready(issuers: &[Issuer]) -> bool {
 }
 
 #[async_trait]
-impl Voucher for Issuers {
+impl RemoteAuthenticator for Issuers {
     async fn vouch(&self, token: &str, audiences: &[String]) -> Answer {
         let own = &self.own.audiences;
         let audiences: Vec<String> = audiences.iter().filter(|audience| own.contains(audience)).cloned().collect();

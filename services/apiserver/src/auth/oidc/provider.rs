@@ -1,4 +1,4 @@
-//! What an issuer publishes, and whether it signed a token.
+//! OpenID Connect discovery, and verification against the issuer's keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use tokio::sync::{Mutex as Turn, OnceCell};
 use tokio::time::Instant;
 use trireme_machinery::go::quote;
 
+use super::instrumentation::Fetches;
 use super::jwks::{self, Key};
-use super::measures::Fetches;
 use super::rules::{Claims, texts};
 use super::web::Web;
 use crate::contract::user::quoted_list;

@@ -1,4 +1,4 @@
-//! From the claims of a token to a user, and whether both are as they should be.
+//! Maps a token's claims to a user, and validates both.
 
 use std::collections::BTreeMap;
 

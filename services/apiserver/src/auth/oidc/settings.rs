@@ -1,4 +1,4 @@
-//! An AuthenticationConfiguration as it is written.
+//! The AuthenticationConfiguration file format.
 
 use serde::{Deserialize, Serialize};
 

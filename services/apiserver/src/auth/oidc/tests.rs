@@ -1,4 +1,4 @@
-//! Issuers over connections: from flags and files to users.
+//! Tests against a local issuer, from flags and files to the authenticated user.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use trireme_kinds::Registry;
 use trireme_service::tasks::Tasks;
 use trireme_testkit::poll;
 
-use crate::auth::site::Site;
+use crate::auth::test_server::Site;
 use crate::auth::testing::Objects;
 use crate::auth::{Authenticator, build};
 use crate::config::Config;
@@ -158,7 +158,7 @@ async fn the_file_is_read_again_when_it_changes() {
 
     std::fs::write(&file, written(&two)).unwrap();
     let look = async || authenticator.token(&theirs, &[]).await.ok();
-    poll::found("the new issuer", poll::PATIENCE, look).await.unwrap();
+    poll::found("the new issuer", poll::TIMEOUT, look).await.unwrap();
     // One that was not seen before: what was is remembered for some seconds.
     let ours = token(&first, &one.origin, &json!({"jti": "new"}));
     assert_eq!(authenticator.token(&ours, &[]).await.unwrap_err(), "invalid bearer token");

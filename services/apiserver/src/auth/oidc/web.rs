@@ -1,4 +1,4 @@
-//! Documents of issuers.
+//! Fetches an issuer's documents.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use trireme_machinery::go::quote;
 use trireme_service::tls::client_config_with;
 use url::Url;
 
-use crate::outbound::dial::{Place, empty};
+use crate::outbound::dial::{Endpoint, empty};
 use crate::outbound::trust;
 
 /// How long a document may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// A longer one is not read.
 const LONGEST: usize = 4 << 20;
 /// So many times a document may be elsewhere.
@@ -48,7 +48,7 @@ impl Web {
 
     /// Gets a document; `token` is shown to who has it, if there is one.
     pub(super) async fn get(&self, url: &str, token: &str) -> Result<Document, String> {
-        let answered = timeout(PATIENCE, self.follow(url, token)).await;
+        let answered = timeout(TIMEOUT, self.follow(url, token)).await;
         let answered = answered.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
         answered.map_err(|why| format!("Get {}: {why}", quote(url)))
     }
@@ -78,11 +78,11 @@ impl Web {
         }
         let named = url.host_str().unwrap_or_default();
         let host = named.trim_matches(['[', ']']);
-        let place = Place {
+        let place = Endpoint {
             host,
             port: url.port_or_known_default().unwrap_or(443),
             foreign: false,
-            patience: PATIENCE,
+            patience: TIMEOUT,
             tls: Some((host, self.tls.clone())),
         };
         let value = |text: &str| HeaderValue::from_str(text).map_err(|error| error.to_string());

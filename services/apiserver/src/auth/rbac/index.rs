@@ -1,4 +1,4 @@
-//! Roles and bindings, arranged for questions. An index is immutable.
+//! An immutable index of roles and bindings.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! RBAC: roles, bindings, and who they let do what.
+//! The RBAC authorizer.
 
-mod compact;
+mod coverage;
 mod index;
 mod rule;
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use trireme_kinds::{Kind, Registry};
 
-pub(crate) use compact::covers;
+pub(crate) use coverage::covers;
 pub(crate) use index::{Index, RoleRef};
 pub(crate) use rule::{PolicyRule, matches_url};
 

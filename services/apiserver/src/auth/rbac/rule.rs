@@ -1,4 +1,4 @@
-//! One rule, and whether it allows something.
+//! Matches one rule against a request.
 
 use serde::{Deserialize, Serialize};
 

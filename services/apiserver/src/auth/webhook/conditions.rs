@@ -1,4 +1,4 @@
-//! `matchConditions`: expressions about the question.
+//! The `matchConditions` that decide whether the webhook is called.
 
 use std::collections::HashSet;
 

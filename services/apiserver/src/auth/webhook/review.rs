@@ -1,4 +1,4 @@
-//! SubjectAccessReviews as a webhook gets and answers them.
+//! Encodes a SubjectAccessReview and decodes the response.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

@@ -1,4 +1,4 @@
-//! After upstream's tests of the same, with a server on the loopback.
+//! Tests against a local webhook, modelled on upstream's.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};

@@ -1,11 +1,11 @@
-//! JSON with its keys in the order of its text, for what clients see of that order: what strict decoding minds, and the
-//! object that a refused patch would have made.
+//! JSON that preserves key order, for the messages in which clients see that order: strict decoding errors, and the result
+//! of a rejected patch.
 //!
-//! Upstream decodes and patches texts, not trees. Its encoder writes fields in the order of their declaration, a patch
-//! sorts the maps that it enters and leaves the rest as it was written, and strict decoding complains as it reads on.
+//! Upstream decodes and patches text. Its encoder writes fields in declaration order, a patch sorts the maps that it
+//! enters, and strict decoding reports errors as it reads.
 
-mod complaints;
 mod patch;
+mod strict_errors;
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use serde_json::{Number, Value};
 use trireme_machinery::go;
 use trireme_machinery::schema::{Schema, Shape, TypeId};
 
-pub(crate) use complaints::in_order;
+pub(crate) use strict_errors::in_order;
 
 /// A value whose maps know their order. A key may stand twice.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,5 +1,4 @@
-//! What patches do to texts. The object itself is patched by the machinery; this is only how it would have been written,
-//! so what does not fit is passed over.
+//! Applies patches to ordered JSON, for error messages only. Operations that do not apply are skipped.
 
 use serde_json::Value;
 use trireme_machinery::patch::json::unescape;

@@ -1,4 +1,4 @@
-//! Events, as `audit.k8s.io/v1` has them.
+//! Events in the format of `audit.k8s.io/v1`.
 
 use serde_json::{Map, Value, json};
 use trireme_machinery::codec::{self, Format};

@@ -1,4 +1,4 @@
-//! The file that audit events go to. One that is full is put beside, named by the time, and a new one begun.
+//! The audit log file. A full one is renamed with a timestamp.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use jiff::{SignedDuration, Timestamp};
 use trireme_machinery::time;
 
-use super::outlet::{Place, lost};
+use super::backend::{Destination, lost};
 use super::queue::Queue;
 use crate::config::Rotation;
 
@@ -51,7 +51,7 @@ impl Log {
             };
             self = kept;
             if let Err(error) = &written {
-                lost(Place::Log, count);
+                lost(Destination::Log, count);
                 tracing::error!(%error, "failed to write audit events");
             }
             for done in waiting.into_iter().flatten() {

@@ -1,18 +1,11 @@
-//! Audit: events of each request, as a [`Policy`] wants them.
+//! Auditing: records requests as the [`Policy`] specifies.
 //!
-//! Nearly every request has one event, when it is answered. One that lasts (a watch, a stream to a Pod) has one when its
-//! answer begins and one at its end, which is when its [`Ending`] is dropped.
-//!
-//! | module | concern |
-//! |---|---|
-//! | [`policy`] | which requests are recorded, and how fully |
-//! | [`event`] | what is told of one |
-//! | [`outlet`], [`queue`] | the way out: who waits for it, what is cut, in which batches events leave |
-//! | [`log`], [`webhook`] | where they go |
+//! Most requests have one event, when the response is complete. A long-running one, such as a watch or an exec, has one
+//! when the response starts and one when its [`Ending`] is dropped.
 
+mod backend;
 mod event;
 mod log;
-mod outlet;
 mod policy;
 mod queue;
 mod webhook;
@@ -39,14 +32,14 @@ use crate::contract::record::{Ending, Stage, Terms};
 use crate::contract::{Context, Request, RequestInfo, UserInfo};
 use crate::error::Error;
 use crate::webhooks::{Clients, Remote};
-use outlet::{Outlet, Place};
+use backend::{Backend, Destination};
 
 /// So long an answer waits for its event that is late already.
 const LATE: Duration = Duration::from_secs(1);
 
 /// Where audit events go, and which there are.
 pub(crate) struct Audit {
-    outlets: Arc<[Outlet]>,
+    outlets: Arc<[Backend]>,
     policy: Policy,
 }
 
@@ -56,7 +49,7 @@ pub(super) struct Record {
     /// Whether there is an event now, and whether there is one at the answer's end.
     told: bool,
     ends: bool,
-    outlets: Arc<[Outlet]>,
+    outlets: Arc<[Backend]>,
     /// The answer waits no longer for it.
     until: Instant,
     /// Lasts until it is recorded.
@@ -78,7 +71,7 @@ impl Audit {
         if let Some(path) = &args.audit_log_path {
             let manner = args.log().map_err(Error::Flag)?;
             let log = Log::open(path, args.rotation()).map_err(|source| Error::Read { path: path.clone(), source })?;
-            let (outlet, queue) = Outlet::new(Place::Log, &manner, end.clone());
+            let (outlet, queue) = Backend::new(Destination::Log, &manner, end.clone());
             tasks.spawn("audit log", OnPanic::Shutdown, log.run(queue));
             outlets.push(outlet);
         }
@@ -86,7 +79,7 @@ impl Audit {
             let manner = args.webhook().map_err(Error::Flag)?;
             let remote = Remote::load(clients, path);
             let remote = remote.map_err(|why| Error::Flag(format!("initializing audit webhook: {why}")))?;
-            let (outlet, queue) = Outlet::new(Place::Webhook, &manner, end.clone());
+            let (outlet, queue) = Backend::new(Destination::Webhook, &manner, end.clone());
             let sending = webhook::run(remote, args.audit_webhook_initial_backoff, queue);
             tasks.spawn("audit webhook", OnPanic::Shutdown, sending);
             outlets.push(outlet);
@@ -157,14 +150,14 @@ pub(super) async fn store(record: Option<Record>) -> Option<Ending> {
 
 /// Hands an event to all at once: who leaves while one of them is waited for keeps it from none. The answer is whether the request
 /// may go on.
-async fn send(outlets: &[Outlet], event: &Value, until: Instant) -> bool {
+async fn send(outlets: &[Backend], event: &Value, until: Instant) -> bool {
     metrics::counter!("apiserver_audit_event_total").increment(1);
     let taken: Vec<_> = outlets.iter().map(|outlet| outlet.take(event, until)).collect();
     join_all(taken).await.into_iter().all(|goes_on| goes_on)
 }
 
 /// Records an event as one of the end, which is when this is dropped.
-fn ending(mut event: Value, outlets: Arc<[Outlet]>) -> Ending {
+fn ending(mut event: Value, outlets: Arc<[Backend]>) -> Ending {
     Ending::new(move || {
         event["stage"] = json!(Stage::ResponseComplete.name());
         event["stageTimestamp"] = json!(time::format_micro(jiff::Timestamp::now()));

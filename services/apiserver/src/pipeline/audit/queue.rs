@@ -1,4 +1,4 @@
-//! Events that wait to leave, in batches and no faster than they may.
+//! Buffers audit events and releases them in rate-limited batches.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::outlet::Item;
+use super::backend::Item;
 
-/// What comes out of an [`Outlet`](super::outlet::Outlet).
+/// What comes out of an [`Backend`](super::backend::Outlet).
 pub(super) struct Queue {
     pub(super) items: mpsc::Receiver<Item>,
     /// No batch is larger.

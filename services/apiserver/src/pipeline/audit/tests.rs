@@ -1,4 +1,4 @@
-//! What leaves, and who waits for it.
+//! Tests of the backends' batching and blocking.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use trireme_machinery::status::Status;
 
+use super::backend::{Backend, Destination};
 use super::log::Log;
-use super::outlet::{Outlet, Place};
 use super::{Audit, Policy, Record, store, webhook};
 use crate::auth::testing::Objects;
-use crate::config::{Manner, Mode, Rotation};
+use crate::config::{BackendOptions, Mode, Rotation};
 use crate::contract::{Context, Request, RequestInfo, UserInfo};
 use crate::webhooks::testing::Loopback;
 use crate::webhooks::{Clients, Remote};
 
-fn manner(mode: Mode) -> Manner {
-    Manner { mode, buffer: 2, batch: 1, wait: Duration::ZERO, throttle: None, longest: None }
+fn manner(mode: Mode) -> BackendOptions {
+    BackendOptions { mode, buffer: 2, batch: 1, wait: Duration::ZERO, throttle: None, longest: None }
 }
 
 fn soon() -> Instant {
@@ -34,7 +34,7 @@ async fn answers_wait_for_the_log_unless_events_may_be_lost() {
     let path = dir.path().join("audit");
     let rotation = Rotation { size: u64::MAX, days: 0, files: 0 };
     let end = CancellationToken::new();
-    let (outlet, queue) = Outlet::new(Place::Log, &manner(Mode::Blocking), end.clone());
+    let (outlet, queue) = Backend::new(Destination::Log, &manner(Mode::Blocking), end.clone());
     let writing = tokio::spawn(Log::open(&path, rotation).unwrap().run(queue));
     assert!(outlet.take(&event("a"), soon()).await);
     let text = std::fs::read_to_string(&path).unwrap();
@@ -46,7 +46,7 @@ async fn answers_wait_for_the_log_unless_events_may_be_lost() {
     assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 2);
 
     // Nobody writes these: the third finds no room.
-    let (outlet, mut queue) = Outlet::new(Place::Log, &manner(Mode::Batch), CancellationToken::new());
+    let (outlet, mut queue) = Backend::new(Destination::Log, &manner(Mode::Batch), CancellationToken::new());
     for id in ["a", "b", "c"] {
         assert!(outlet.take(&event(id), soon()).await);
     }
@@ -56,7 +56,7 @@ async fn answers_wait_for_the_log_unless_events_may_be_lost() {
 #[tokio::test]
 async fn only_the_strict_mode_refuses_what_is_not_recorded() {
     for (mode, goes_on) in [(Mode::Batch, true), (Mode::Blocking, true), (Mode::BlockingStrict, false)] {
-        let (outlet, queue) = Outlet::new(Place::Log, &manner(mode), CancellationToken::new());
+        let (outlet, queue) = Backend::new(Destination::Log, &manner(mode), CancellationToken::new());
         drop(queue);
         assert_eq!(outlet.take(&event("a"), soon()).await, goes_on, "{mode:?}");
     }
@@ -66,7 +66,7 @@ async fn only_the_strict_mode_refuses_what_is_not_recorded() {
 async fn nobody_waits_for_ever() {
     for (mode, goes_on) in [(Mode::Blocking, true), (Mode::BlockingStrict, false)] {
         // Nobody reads what comes there.
-        let (outlet, _queue) = Outlet::new(Place::Webhook, &manner(mode), CancellationToken::new());
+        let (outlet, _queue) = Backend::new(Destination::Webhook, &manner(mode), CancellationToken::new());
         let begun = Instant::now();
         assert_eq!(outlet.take(&event("a"), soon()).await, goes_on, "{mode:?}");
         assert!(begun.elapsed() < Duration::from_secs(61));
@@ -78,7 +78,7 @@ async fn left(
     user: UserInfo,
     serve: impl FnOnce(&Audit, Context, &Request) -> Option<Record>,
 ) -> Vec<(String, String)> {
-    let (outlet, mut queue) = Outlet::new(Place::Log, &manner(Mode::Batch), CancellationToken::new());
+    let (outlet, mut queue) = Backend::new(Destination::Log, &manner(Mode::Batch), CancellationToken::new());
     let audit = Audit { outlets: [outlet].into(), policy: Policy::default() };
     let info = RequestInfo::parse("DELETE", "/api/v1/namespaces/a/pods/p", false, None);
     let mut context = Context::new(info.clone(), user);
@@ -132,7 +132,7 @@ async fn who_has_no_name_is_recorded_as_others() {
 async fn long_events_lose_their_objects() {
     let longest = Some(event("a").to_string().len());
     let (outlet, mut queue) =
-        Outlet::new(Place::Log, &Manner { longest, ..manner(Mode::Batch) }, CancellationToken::new());
+        Backend::new(Destination::Log, &BackendOptions { longest, ..manner(Mode::Batch) }, CancellationToken::new());
     let mut long = event("a");
     long["responseObject"] = json!("y".repeat(100));
     let mut hopeless = event("b");
@@ -151,8 +151,9 @@ async fn long_events_lose_their_objects() {
 #[tokio::test(start_paused = true)]
 async fn batches_fill_and_are_held_back() {
     let second = Duration::from_secs(1);
-    let terms = Manner { batch: 2, buffer: 10, wait: 30 * second, throttle: Some((0.5, 1)), ..manner(Mode::Batch) };
-    let (outlet, mut queue) = Outlet::new(Place::Webhook, &terms, CancellationToken::new());
+    let terms =
+        BackendOptions { batch: 2, buffer: 10, wait: 30 * second, throttle: Some((0.5, 1)), ..manner(Mode::Batch) };
+    let (outlet, mut queue) = Backend::new(Destination::Webhook, &terms, CancellationToken::new());
     for id in ["a", "b", "c", "d", "e"] {
         outlet.leave(&event(id));
     }
@@ -175,8 +176,8 @@ async fn a_webhook_gets_lists_of_events_until_it_has_them() {
     .await;
     let remote = Remote::load(&Clients::new(Objects::of(Vec::new())), &server.kubeconfig()).unwrap();
     let end = CancellationToken::new();
-    let terms = Manner { batch: 2, wait: Duration::from_secs(60), ..manner(Mode::Batch) };
-    let (outlet, queue) = Outlet::new(Place::Webhook, &terms, end.clone());
+    let terms = BackendOptions { batch: 2, wait: Duration::from_secs(60), ..manner(Mode::Batch) };
+    let (outlet, queue) = Backend::new(Destination::Webhook, &terms, end.clone());
     outlet.leave(&event("a"));
     outlet.leave(&event("b"));
     let sending = tokio::spawn(webhook::run(remote, Duration::from_millis(1), queue));

@@ -1,4 +1,4 @@
-//! The webhook that audit events go to: it gets them as an `EventList`, and is asked again until it has them, or was asked often enough.
+//! The audit webhook, which receives an `EventList`. Failed calls are retried a limited number of times.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::outlet::{Item, Place, lost};
+use super::backend::{Destination, Item, lost};
 use super::queue::Queue;
-use crate::webhooks::{Patience, Remote};
+use crate::webhooks::{Remote, RetryPolicy};
 
 /// How long one try may take.
 const ONCE: Duration = Duration::from_secs(30);
@@ -20,7 +20,7 @@ const MOST: usize = 1024;
 
 /// Sends what comes, until nothing comes any more. A batch does not wait for the one before.
 pub(super) async fn run(remote: Remote, pause: Duration, mut queue: Queue) {
-    let patience = Patience { once: ONCE, pause, always: true };
+    let patience = RetryPolicy { once: ONCE, pause, always: true };
     let mut sent = JoinSet::new();
     while let Some(batch) = queue.next().await {
         while sent.try_join_next().is_some() {}
@@ -30,11 +30,11 @@ pub(super) async fn run(remote: Remote, pause: Duration, mut queue: Queue) {
     while sent.join_next().await.is_some() {}
 }
 
-async fn send(remote: Remote, patience: Patience, batch: Vec<Item>) {
+async fn send(remote: Remote, patience: RetryPolicy, batch: Vec<Item>) {
     let (events, waiting): (Vec<_>, Vec<_>) = batch.into_iter().map(|item| (item.text, item.done)).unzip();
     let outcome = remote.ask(list(&events), Instant::now() + ALL, &patience).await;
     if let Err(why) = &outcome {
-        lost(Place::Webhook, events.len());
+        lost(Destination::Webhook, events.len());
         tracing::error!(%why, events = events.len(), "failed to send audit events");
     }
     for done in waiting.into_iter().flatten() {

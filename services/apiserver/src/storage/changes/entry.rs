@@ -14,7 +14,7 @@ use crate::cache::Cache;
 use crate::storage::codec::{self, Codec};
 use crate::storage::encryption::SEALED;
 use crate::storage::parts::Parts;
-use crate::storage::{Sealing, follow, keys};
+use crate::storage::{Encryption, follow, keys};
 
 /// A version of an object.
 #[derive(Debug, Serialize)]
@@ -52,7 +52,7 @@ enum Action {
 pub(crate) struct Decoder<'a> {
     pub(crate) root: &'a str,
     pub(crate) cache: &'a Cache,
-    pub(crate) sealing: &'a Sealing,
+    pub(crate) sealing: &'a Encryption,
 }
 
 /// What a key refers to.

@@ -23,7 +23,7 @@ use super::follow::{self, Feed, Versions};
 use super::{author, compactor};
 use crate::error::Error;
 
-/// A page of the log ends with the revision that takes it past this size.
+/// A page ends with the revision or the object that takes it past this size.
 const PAGE_BYTES: usize = 2 << 20;
 /// Keys per page of a snapshot.
 const SNAPSHOT_KEYS: i64 = 250;
@@ -121,11 +121,13 @@ impl Reader<'_> {
         let range = client::Page { after, limit: SNAPSHOT_KEYS, revision };
         let response = self.client.page(&prefix, range, self.deadline).await?;
         let mut page = Page { store, revision, more: response.more, ..Page::default() };
-        for version in &response.kvs {
+        let versions = within_page_size(&response.kvs);
+        page.more |= versions.len() < response.kvs.len();
+        for version in versions {
             page.time_micros = page.time_micros.max(written_at(version));
             page.items.extend(self.decoder.existing(version).await);
         }
-        if let Some(last) = response.kvs.last().filter(|_| response.more) {
+        if let Some(last) = versions.last().filter(|_| page.more) {
             page.continue_key = String::from_utf8_lossy(&last.key).into_owned();
         }
         Ok(page)
@@ -141,6 +143,16 @@ impl Reader<'_> {
     }
 }
 
+/// The versions up to the one that takes a page past its size.
+fn within_page_size(versions: &[KeyValue]) -> &[KeyValue] {
+    let mut bytes = 0;
+    let last = versions.iter().position(|version| {
+        bytes += version.value.len();
+        bytes >= PAGE_BYTES
+    });
+    last.map_or(versions, |last| &versions[..=last])
+}
+
 fn author_of(events: &[Event]) -> Option<&RawValue> {
     let mut versions = events.iter().filter_map(|event| event.kv.as_ref());
     serde_json::from_slice(&versions.rfind(|version| version.key == author::KEY)?.value).ok()
@@ -149,4 +161,17 @@ fn author_of(events: &[Event]) -> Option<&RawValue> {
 /// The time of a write in microseconds; 0 on etcd, which stores none.
 fn written_at(version: &KeyValue) -> i64 {
     version.cause.as_ref().map_or(0, |cause| cause.cause_unix_nanos / 1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_of_large_objects_is_cut_short_but_never_empty() {
+        let page = |bytes, count| {
+            within_page_size(&vec![KeyValue { value: vec![0; bytes].into(), ..KeyValue::default() }; count]).len()
+        };
+        assert_eq!([page(100, 250), page(1 << 20, 250), page(3 << 20, 2), page(1, 0)], [250, 2, 1, 0]);
+    }
 }

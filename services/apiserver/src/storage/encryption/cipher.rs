@@ -1,6 +1,6 @@
-//! The ciphers whose keys stand in the configuration, byte for byte as upstream's `storage/value/encrypt`.
+//! The ciphers with keys in the configuration, compatible with upstream's `storage/value/encrypt`.
 //!
-//! | provider | a sealed value | authenticates |
+//! | provider | encrypted value | authenticates |
 //! |---|---|---|
 //! | `aesgcm` | a nonce of 12 bytes, the ciphertext, its tag | the value and its key in the store |
 //! | `secretbox` | a nonce of 24 bytes, the Poly1305 tag, the XSalsa20 ciphertext | the value |

@@ -1,4 +1,4 @@
-//! Reads an EncryptionConfiguration, by the rules and in the words of upstream's `ValidateEncryptionConfiguration`.
+//! Reads an EncryptionConfiguration, with the rules and messages of upstream's `ValidateEncryptionConfiguration`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::path::Path;
 
 use super::cipher::Algorithm;
-use super::{Provider, Sealing, wildcards};
+use super::{Encryption, Provider, wildcards};
 use crate::document;
 use crate::storage::kms::Kms;
 
@@ -73,12 +73,12 @@ struct Plugin {
 /// What a configuration has said so far, and what was wrong with it.
 #[derive(Default)]
 struct Builder {
-    sealing: Sealing,
+    sealing: Encryption,
     errors: ErrorList,
 }
 
 /// What a configuration says, or all that is wrong with it.
-pub(super) fn parse(text: &[u8]) -> Result<Sealing, String> {
+pub(super) fn parse(text: &[u8]) -> Result<Encryption, String> {
     let Configuration { resources: rules } =
         document::strict(text, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])
             // Its name before 1.13, which upstream still takes.

@@ -1,8 +1,8 @@
-//! Values that are sealed in the store, by an upstream EncryptionConfiguration.
+//! Encryption at rest, configured by upstream's EncryptionConfiguration.
 //!
-//! A resource has a list of providers. The first seals; each opens the values that have its prefix, such as
-//! `k8s:enc:aesgcm:v1:<key name>:`. What another than the first has opened is *stale*: any update writes it anew, and so keys
-//! are rotated. Keys that a plugin keeps are [`super::kms`]'s.
+//! A resource has a list of providers. The first encrypts, and each decrypts the values with its prefix, such as
+//! `k8s:enc:aesgcm:v1:<key name>:`. A value that another provider decrypted is *stale*: any update rewrites it, which is
+//! how keys are rotated. KMS providers are in [`super::kms`].
 
 mod cipher;
 mod configuration;
@@ -26,7 +26,7 @@ pub(super) const SEALED: &[u8] = b"k8s:enc:";
 
 /// Which resources are sealed, and with what.
 #[derive(Clone, Default)]
-pub(crate) struct Sealing {
+pub(crate) struct Encryption {
     resources: HashMap<GroupResource, Vec<Provider>>,
     plugins: Vec<Arc<Kms>>,
     /// Changes when a plugin answers that it is well.
@@ -51,7 +51,7 @@ enum Provider {
 
 // === impl Sealing ===
 
-impl Sealing {
+impl Encryption {
     /// Reads an EncryptionConfiguration.
     pub(crate) fn load(path: &Path) -> Result<Self, Error> {
         let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
@@ -105,7 +105,7 @@ impl Sealing {
         if stays_plain(resource) {
             return Ok(value);
         }
-        let first = self.providers(resource).first().ok_or(ValueError::Unsealable);
+        let first = self.providers(resource).first().ok_or(ValueError::Undecryptable);
         let sealed = first.and_then(|provider| provider.seal(store_key, value));
         sealed.map_err(|source| Error::Value { key: store_key.to_owned(), source })
     }
@@ -145,7 +145,7 @@ impl Provider {
         match self {
             Self::Identity => Ok(value),
             Self::Key { prefix, cipher } => {
-                let sealed = cipher.seal(store_key, &value).ok_or(ValueError::Unsealable)?;
+                let sealed = cipher.seal(store_key, &value).ok_or(ValueError::Undecryptable)?;
                 Ok([prefix.as_bytes(), &sealed].concat().into())
             }
             Self::Kms(kms) => kms.seal(store_key, &value),

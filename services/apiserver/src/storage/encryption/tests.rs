@@ -5,7 +5,7 @@ use super::*;
 const SECRET: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 const PLAIN: Bytes = Bytes::from_static(b"{}");
 
-fn parse(rules: &[Value]) -> Result<Sealing, String> {
+fn parse(rules: &[Value]) -> Result<Encryption, String> {
     let text =
         json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": rules});
     configuration::parse(text.to_string().as_bytes())
@@ -23,7 +23,7 @@ fn only_what_was_sealed_for_its_place_is_opened() {
     assert_eq!(sealing.open(&secrets, "/k", &sealed).unwrap(), Opened { value: PLAIN, stale: false });
     assert!(sealing.open(&secrets, "/other", &sealed).is_err());
     assert!(sealing.open(&secrets, "/k", &Bytes::from("{}")).is_err(), "there is no identity");
-    assert!(Sealing::default().open(&secrets, "/k", &sealed).is_err());
+    assert!(Encryption::default().open(&secrets, "/k", &sealed).is_err());
     let rotated = parse(&[rule(&["secrets"], "b"), rule(&["secrets"], "a")]).unwrap();
     assert_eq!(rotated.open(&secrets, "/k", &sealed).unwrap(), Opened { value: PLAIN, stale: true });
 }

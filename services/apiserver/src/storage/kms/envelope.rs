@@ -1,8 +1,8 @@
-//! A value sealed with a key that is itself sealed by a plugin: upstream's `EncryptedObject`.
+//! Envelope encryption, in the format of upstream's `EncryptedObject`.
 //!
-//! What is written is sealed with a key of its own, made by HKDF-SHA256 out of a seed and 32 random bytes that stand before
-//! the nonce and the ciphertext. The seed lies beside it as the plugin encrypted it. Values whose key the plugin
-//! encrypted itself, as older API servers wrote them, are read too.
+//! Each value has its own key, derived by HKDF-SHA256 from a seed and 32 random bytes that precede the nonce and the
+//! ciphertext. The seed is stored alongside, encrypted by the plugin. Values from older API servers, whose key the plugin
+//! encrypted directly, can be read too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;

@@ -1,10 +1,8 @@
-//! Values that are sealed with keys of a KMS plugin (version 2 of its protocol).
+//! Encryption with a KMS v2 plugin.
 //!
-//! Each provider has one task ([`Kms::keep`]). It asks the plugin how it is, and has it encrypt a new seed whenever it
-//! names another key. Everybody seals with the seed that the task published last; after a while without a word of the
-//! plugin nobody does, so that a key that is no longer wanted is not written with for ever. Keys of others (other
-//! replicas, earlier lives of this one) are asked for when a value comes that was sealed with them, before it is read: see
-//! [`Kms::learn`].
+//! Each provider has one task ([`Kms::keep`]), which polls the plugin's status and has it encrypt a new seed whenever its
+//! key ID changes. Writers use the latest seed. If the plugin stays unresponsive, writes fail, so that a revoked key is not
+//! used indefinitely. The seeds of other replicas and earlier runs are decrypted on first use ([`Kms::learn`]).
 
 mod envelope;
 
@@ -184,7 +182,7 @@ impl Kms {
             let why = self.trouble().err().unwrap_or_default();
             return Err(ValueError::Kms(format!("encryptedDEKSource expired: {why}")));
         }
-        let data = current.secret.seal(store_key, value).ok_or(ValueError::Unsealable)?;
+        let data = current.secret.seal(store_key, value).ok_or(ValueError::Undecryptable)?;
         Ok([self.prefix.as_bytes(), &current.source.wrap(data)].concat().into())
     }
 

@@ -1,4 +1,4 @@
-//! Policies as objects, and what becomes of a write by them.
+//! Tests of admission policies, from their API objects to the outcome of a write.
 
 mod mutating;
 mod validating;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use trireme_kinds::{Kind, Registry};
 
-use super::Judging;
+use super::PolicyEvaluator;
 use crate::admission::matching::Matcher;
 use crate::admission::namespace::Namespaces;
 use crate::admission::testing::{Behind, authorizer};
@@ -23,14 +23,14 @@ fn kind(group: &str, plural: &str) -> Arc<Kind> {
 }
 
 /// What plugins judge with, where there are these objects and the namespace `a`.
-fn judging(mut objects: Vec<Value>) -> Judging {
+fn judging(mut objects: Vec<Value>) -> PolicyEvaluator {
     objects
         .push(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a", "labels": {"env": "test"}}}));
     let behind = Behind::seen(objects);
     let authorizer = authorizer(&behind);
     let matcher = Matcher::new(behind.clone(), Namespaces::new(behind.clone(), kind("", "namespaces")));
     let converter = Converter::new(Clients::new(Arc::new(crate::auth::testing::Objects::default())));
-    Judging { objects: behind as Arc<dyn Objects>, matcher, converter, authorizer }
+    PolicyEvaluator { objects: behind as Arc<dyn Objects>, matcher, converter, authorizer }
 }
 
 /// A policy that means every write, and its binding; `spec` and `bound` say more of them.

@@ -1,0 +1,63 @@
+//! Warns about the existing Pods that violate a namespace's new policy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::yield_now;
+use tokio::time::Instant;
+use trireme_machinery::go::quote;
+
+use super::standard::Policy;
+use crate::contract::Stored;
+
+/// How many Pods are looked at, and for how long.
+const MOST: usize = 3000;
+const LONGEST: Duration = Duration::from_secs(1);
+/// After so many it is others' turn.
+const TURN: usize = 64;
+
+/// What is told of the `pods` of a namespace, which come by name, to a request that has time until `deadline`.
+pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Stored>], deadline: Instant) -> Vec<String> {
+    let now = Instant::now();
+    let until = now + (deadline.saturating_duration_since(now) / 2).min(LONGEST);
+    let mut checked = 0_usize;
+    // By what is forbidden: the first that has it, and how many have.
+    let mut found: BTreeMap<String, (&str, usize)> = BTreeMap::new();
+    for pod in pods.iter().take(MOST) {
+        let value = pod.value();
+        let reasons = policy.reasons(&value["metadata"], &value["spec"]);
+        if !reasons.is_empty() {
+            found.entry(reasons).or_insert((&*pod.name, 0)).1 += 1;
+        }
+        checked += 1;
+        if Instant::now() >= until {
+            break;
+        }
+        if checked.is_multiple_of(TURN) {
+            yield_now().await;
+        }
+    }
+    let mut warnings = Vec::new();
+    if checked < pods.len() {
+        let all = pods.len();
+        warnings.push(format!(
+            "new PodSecurity enforce level only checked against the first {checked} of {all} existing pods"
+        ));
+    }
+    if !found.is_empty() {
+        let namespace = quote(namespace);
+        warnings.push(format!(
+            "existing pods in namespace {namespace} violate the new PodSecurity enforce level \"{policy}\""
+        ));
+    }
+    let tell = |(reasons, (first, count)): (String, (&str, usize))| match count {
+        1 => format!("{first}: {reasons}"),
+        2 => format!("{first} (and 1 other pod): {reasons}"),
+        _ => format!("{first} (and {} other pods): {reasons}", count - 1),
+    };
+    let mut told: Vec<String> = found.into_iter().map(tell).collect();
+    told.sort();
+    warnings.extend(told);
+    warnings
+}

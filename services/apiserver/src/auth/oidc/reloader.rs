@@ -1,0 +1,114 @@
+//! Reloads the issuers when the configuration file changes.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use super::instrumentation::Reloads;
+use super::settings::{AnonymousUsers, Settings};
+use super::{Issuers, are_ready, made};
+
+/// How often the file is looked at.
+const RHYTHM: Duration = Duration::from_secs(1);
+/// How long new issuers may take to say where their keys are, and how often they are asked.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// Asks issuers where their keys are before a token comes, and reads the file again when it changes.
+pub(crate) struct Reloader {
+    issuers: Arc<Issuers>,
+    file: Option<File>,
+}
+
+struct File {
+    path: PathBuf,
+    /// What was read last, whether it could be used or not.
+    seen: Vec<u8>,
+    is_there: bool,
+    /// Who needs no credentials: that can't change while the server runs.
+    anonymous: Option<AnonymousUsers>,
+    reloads: Reloads,
+}
+
+impl Reloader {
+    /// Keeps `issuers`, which were made of `settings`.
+    pub(super) fn new(issuers: Arc<Issuers>, file: Option<&Path>, settings: Settings) -> Self {
+        let Settings { text: seen, anonymous, .. } = settings;
+        let file = file.map(|path| {
+            let reloads = Reloads::new(&issuers.own.server, &seen);
+            File { path: path.to_owned(), seen, is_there: true, anonymous, reloads }
+        });
+        Self { issuers, file }
+    }
+
+    /// Runs as long as there is something to do.
+    pub(crate) async fn run(mut self) {
+        let mut clock = interval(RHYTHM);
+        clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            clock.tick().await;
+            let ready = are_ready(&self.issuers.issuers.load_full()).await;
+            match &mut self.file {
+                Some(file) => file.look(&self.issuers).await,
+                None if ready => return,
+                None => {}
+            }
+        }
+    }
+}
+
+impl File {
+    async fn look(&mut self, issuers: &Issuers) {
+        let text = match tokio::fs::read(&self.path).await {
+            Ok(text) => text,
+            Err(error) => {
+                // Told once, looked for on and on.
+                if std::mem::replace(&mut self.is_there, false) {
+                    tracing::error!(%error, "failed to read the authentication configuration; keeping the previous one");
+                    self.reloads.count(None);
+                }
+                return;
+            }
+        };
+        self.is_there = true;
+        if text == self.seen {
+            return;
+        }
+        let new = match self.read(&text, issuers) {
+            Ok(new) => new,
+            Err(why) => {
+                tracing::error!(%why, "invalid authentication configuration; keeping the previous one");
+                self.reloads.count(None);
+                self.seen = text;
+                return;
+            }
+        };
+        let answering = async {
+            while !are_ready(&new).await {
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
+        if timeout(TIMEOUT, answering).await.is_err() {
+            tracing::error!(
+                "the new authentication configuration's issuers are unreachable; keeping the previous one for now"
+            );
+            self.reloads.count(None);
+            return;
+        }
+        issuers.issuers.store(Arc::new(new));
+        tracing::info!("reloaded the authentication configuration");
+        self.reloads.count(Some(&text));
+        self.seen = text;
+    }
+
+    fn read(&self, text: &[u8], issuers: &Issuers) -> Result<Vec<super::Issuer>, String> {
+        let settings = Settings::parse(text)?;
+        let made = made(&settings, &issuers.own)?;
+        if settings.anonymous != self.anonymous {
+            return Err("anonymous: Forbidden: changed from initial configuration file".to_owned());
+        }
+        Ok(made)
+    }
+}

@@ -1,0 +1,139 @@
+//! The objects that this API server is writing. When an event carries the value that was sent, the cache reuses the object
+//! instead of decrypting and parsing it again.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use trireme_proto::mvccpb::KeyValue;
+use trireme_telemetry::Cause;
+
+use crate::contract::Stored;
+use crate::storage::codec;
+use crate::storage::follow::key_of;
+
+/// How many may wait until the actor hears of them.
+const QUEUE: usize = 256;
+/// How many are kept whose event has not come: those that were waiting, and those that were on their way before them.
+const MOST: usize = 2 * QUEUE;
+/// Larger values are not kept: what comes to nothing lies here for a while, and whoever writes in vain must not fill the memory.
+pub(super) const LARGEST: usize = 64 << 10;
+
+/// An object on its way to the store.
+pub(super) struct Written {
+    /// The value as it is sent.
+    pub(super) value: Bytes,
+    /// The object, but for its revision and its cause.
+    pub(super) object: Arc<Stored>,
+}
+
+/// What the cache's actor knows of them.
+pub(super) struct PendingWrites {
+    announced: mpsc::Receiver<Written>,
+    by_key: HashMap<Box<str>, Written>,
+}
+
+// === impl Foreseen ===
+
+impl PendingWrites {
+    pub(super) fn new() -> (mpsc::Sender<Written>, Self) {
+        let (sender, announced) = mpsc::channel(QUEUE);
+        (sender, Self { announced, by_key: HashMap::new() })
+    }
+
+    /// Hears what was announced. Each is announced before it is sent, and so before its event.
+    pub(super) fn listen(&mut self) {
+        while let Ok(written) = self.announced.try_recv() {
+            if self.by_key.len() >= MOST {
+                self.by_key.clear();
+            }
+            self.by_key.insert(written.object.key.clone(), written);
+        }
+    }
+
+    /// The object of an event, if it was written here.
+    pub(super) fn take(&mut self, kv: &KeyValue, cause: Option<Arc<Cause>>) -> Option<Stored> {
+        let key = key_of(kv)?;
+        let written = self.by_key.get(key).filter(|written| written.value == kv.value)?;
+        let object = codec::at_revision(&written.object, kv.mod_revision, cause);
+        self.by_key.remove(key);
+        Some(object)
+    }
+
+    /// Forgets those whose event did not come: somebody else was faster.
+    pub(super) fn forget(&mut self) {
+        self.listen();
+        self.by_key.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use serde_json::json;
+    use tokio::time::Instant;
+    use trireme_kinds::Registry;
+    use trireme_proto::mvccpb::Event;
+
+    use super::*;
+    use crate::cache::Actor;
+    use crate::cache::testing::codec;
+    use crate::storage::Encryption;
+    use crate::storage::follow::Feed;
+
+    const KEY: &str = "/registry/configmaps/a/x";
+
+    fn written(value: &Bytes) -> Written {
+        let object = json!({"metadata": {"name": "x", "namespace": "a"}, "data": {"k": "v"}});
+        Written { value: value.clone(), object: Arc::new(codec().write(KEY, &object, None).1.unwrap()) }
+    }
+
+    /// What the cache has after each of these events, if the object was announced as `value`. The values say nothing, so that an
+    /// object can only be there if it was not read from them.
+    async fn after(value: &Bytes, events: &[&Bytes]) -> Vec<Option<Arc<Stored>>> {
+        let (feed, fed) = mpsc::channel(1);
+        let (cache, actor) = Actor::new(Registry::builtin(), [], "/registry", Encryption::default(), fed);
+        let _actor = tokio::spawn(actor.run());
+        feed.send(Feed::Reset { items: Vec::new(), revision: 5, target: 5 }).await.unwrap();
+        let Written { value, object } = written(value);
+        cache.foresee(value, object);
+        let end = Instant::now() + Duration::from_secs(60);
+        let mut found = Vec::new();
+        for (revision, value) in (6..).zip(events) {
+            let value = Bytes::clone(value);
+            let kv = KeyValue { key: KEY.into(), value, mod_revision: revision, ..KeyValue::default() };
+            let events = vec![Event { kv: Some(kv), ..Event::default() }];
+            feed.send(Feed::Revision { revision, events }).await.unwrap();
+            assert!(cache.reached(revision, end).await);
+            found.push(cache.get("configmaps", KEY));
+        }
+        found
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_own_event_is_not_read() {
+        let (ours, other) = (Bytes::from_static(b"ours"), Bytes::from_static(b"not ours"));
+        let found = after(&ours, &[&ours, &other, &ours]).await;
+        let [Some(found), None, None] = &found[..] else { panic!("{found:?}") };
+        assert_eq!((found.revision, &found.value()["metadata"]["resourceVersion"]), (6, &json!("6")));
+        assert_eq!(found.value()["data"], json!({"k": "v"}));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn little_is_kept_of_what_may_come_to_nothing() {
+        for (length, is_kept) in [(LARGEST, true), (LARGEST + 1, false)] {
+            let value = Bytes::from(vec![b'x'; length]);
+            assert_eq!(after(&value, &[&value]).await[0].is_some(), is_kept, "{length}");
+        }
+        let (sender, mut pending_writes) = PendingWrites::new();
+        for at in 0..3 * MOST {
+            let Written { value, object } = written(&Bytes::new());
+            let object = Arc::new(Stored { key: format!("{KEY}{at}").into(), ..(*object).clone() });
+            sender.try_send(Written { value, object }).unwrap_or_else(|_| panic!("the actor was told of {at}"));
+            pending_writes.listen();
+            assert!(pending_writes.by_key.len() <= MOST);
+        }
+    }
+}

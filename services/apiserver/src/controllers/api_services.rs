@@ -1,0 +1,144 @@
+//! Registers an APIService for each group and version that this server handles itself.
+//!
+//! Those of built-in groups are created at startup and then left to the administrator. Those of custom resources follow
+//! their definitions. An APIService without the management label is left alone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use async_trait::async_trait;
+use serde_json::{Value, json};
+use trireme_kinds::{Kind, Registry};
+use trireme_machinery::meta;
+use trireme_machinery::status::Status;
+
+use super::ensure::{ensure_all, remove};
+use super::{BootstrapController, Surroundings};
+use crate::aggregation::priorities;
+use crate::cache::Cache;
+use crate::contract::{Context, Objects, Stored};
+use crate::error::Error;
+
+/// How an APIService is kept.
+const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
+const AT_START: &str = "onstart";
+const ALWAYS: &str = "true";
+
+/// The duty.
+pub(crate) struct ApiServices {
+    objects: Arc<dyn Objects>,
+    cache: Cache,
+    kind: Arc<Kind>,
+    /// The kinds, and the edition of the APIServices, at which nothing was left to do.
+    done: ArcSwapOption<(Arc<Registry>, u64)>,
+}
+
+// === impl ApiServices ===
+
+impl ApiServices {
+    /// Keeps APIServices up.
+    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
+        let kind = around.kind("apiregistration.k8s.io", "apiservices")?;
+        Ok(Self { objects: around.objects.clone(), cache: around.cache.clone(), kind, done: ArcSwapOption::empty() })
+    }
+
+    /// Removes those that stand for nothing any more.
+    async fn clear(&self, present: &[Arc<Stored>], wanted: &[Value], starting: bool) -> Result<(), Status> {
+        let context = Context::internal(self.check());
+        let managed = |stored: &Stored| match stored.label(MANAGED) {
+            Some(ALWAYS) => true,
+            Some(AT_START) => starting,
+            _ => false,
+        };
+        let is_wanted = |stored: &Stored| wanted.iter().any(|wanted| meta::name(wanted) == &*stored.name);
+        for stored in present.iter().filter(|stored| managed(stored) && !is_wanted(stored)) {
+            remove(self.objects.as_ref(), &context, &self.kind, stored, false).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl BootstrapController for ApiServices {
+    fn check(&self) -> &'static str {
+        "poststarthook/kube-apiserver-autoregistration"
+    }
+
+    fn rhythm(&self) -> Duration {
+        Duration::from_secs(1)
+    }
+
+    async fn run(&self) -> Result<(), Status> {
+        let reader = self.objects.reader();
+        // In this order: whoever sees an APIService knows its definition.
+        let (edition, present) = (reader.edition(&self.kind), reader.list(&self.kind, None));
+        let kinds = self.cache.kinds();
+        let done = self.done.load_full();
+        if done.as_ref().is_some_and(|done| Arc::ptr_eq(&done.0, &kinds) && done.1 == edition) {
+            return Ok(());
+        }
+        let starting = done.is_none();
+        let wanted = wanted(&kinds);
+        let kept = wanted.iter().filter(|wanted| starting || meta::label(wanted, MANAGED) == Some(ALWAYS));
+        let kept = kept.map(|wanted| (self.kind.clone(), wanted.clone())).collect();
+        ensure_all(&self.objects, self.check(), kept, amend).await?;
+        self.clear(&present, &wanted, starting).await?;
+        self.done.store(Some(Arc::new((kinds, edition))));
+        Ok(())
+    }
+}
+
+/// The APIServices of these kinds.
+fn wanted(kinds: &Registry) -> Vec<Value> {
+    let mut all: Vec<(&str, &str, &str)> = Vec::new();
+    for kind in kinds.iter().filter(|kind| kind.group != "apiregistration.k8s.io") {
+        let (group, version) = (kind.group.as_str(), kind.version.as_str());
+        let own = priorities::OWN.iter().any(|(known, of, ..)| (*known, *of) == (group, version));
+        let entry = (group, version, if own { AT_START } else { ALWAYS });
+        if !all.contains(&entry) {
+            all.push(entry);
+        }
+    }
+    let object = |(group, version, managed): &(&str, &str, &str)| {
+        let (group_priority, version_priority) = priorities::of(group, version);
+        json!({
+            "apiVersion": "apiregistration.k8s.io/v1",
+            "kind": "APIService",
+            "metadata": {"name": format!("{version}.{group}"), "labels": {MANAGED: managed}},
+            "spec": {
+                "group": group,
+                "groupPriorityMinimum": group_priority,
+                "version": version,
+                "versionPriority": version_priority,
+            },
+        })
+    };
+    all.iter().map(object).collect()
+}
+
+/// Makes an APIService say what it should, if it is one of ours.
+fn amend(wanted: &Value, api_service: &mut Value) {
+    if matches!(meta::label(api_service, MANAGED), Some(ALWAYS | AT_START)) {
+        api_service["spec"] = wanted["spec"].clone();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_ours_is_amended() {
+        let wanted = wanted(Registry::builtin());
+        assert_eq!(wanted.len(), priorities::OWN.len() - 1);
+        let apps = wanted.iter().find(|wanted| meta::name(wanted) == "v1.apps").unwrap();
+        assert_eq!(apps["metadata"]["labels"][MANAGED], "onstart");
+        let mut theirs = json!({"metadata": {"name": "v1.apps"}, "spec": {"versionPriority": 1}});
+        amend(apps, &mut theirs);
+        assert_eq!(theirs["spec"], json!({"versionPriority": 1}));
+        theirs["metadata"]["labels"] = json!({MANAGED: "true"});
+        amend(apps, &mut theirs);
+        assert_eq!(theirs["spec"], apps["spec"]);
+    }
+}

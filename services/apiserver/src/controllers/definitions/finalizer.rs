@@ -1,0 +1,120 @@
+//! Deletes the objects of a terminating CustomResourceDefinition and then removes its finalizer. The `Terminating`
+//! condition reports progress, as with upstream's `CRDFinalizer`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use trireme_kinds::{CLEANUP, Kind, custom};
+use trireme_machinery::status::Status;
+use trireme_machinery::{conditions, meta, time};
+
+use super::CHECK;
+use crate::contract::{Context, Objects, Stored};
+use crate::controllers::ensure::unless_gone;
+
+/// How soon it looks again while objects are left; doubled up to the longest pause.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// The end of one definition.
+pub(super) struct Finalizer {
+    objects: Arc<dyn Objects>,
+    definitions: Arc<Kind>,
+    name: String,
+    uid: String,
+}
+
+/// How far it is.
+enum Progress {
+    Deleting,
+    Failed(String),
+    Done { reason: &'static str, message: &'static str },
+}
+
+impl Finalizer {
+    pub(super) fn new(objects: Arc<dyn Objects>, definitions: Arc<Kind>, definition: &Value) -> Self {
+        Self { objects, definitions, name: meta::name(definition).to_owned(), uid: meta::uid(definition).to_owned() }
+    }
+
+    /// Works until it is dropped, which it is when the definition no longer waits for it.
+    pub(super) async fn run(self) {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let pass = async { self.report(&self.advance().await?).await };
+            if let Err(error) = unless_gone(pass.await) {
+                tracing::warn!(definition = self.name, %error, "failed to finalize a CustomResourceDefinition");
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    async fn advance(&self) -> Result<Progress, Status> {
+        let definition = self.definition().await?;
+        if !custom::is_established(&definition) {
+            return Ok(Progress::Done { reason: "NeverEstablished", message: "resource was never established" });
+        }
+        let Some(defined) = custom::define(&definition) else {
+            let message = "instances overlap with built-in resources in storage";
+            return Ok(Progress::Done { reason: "OverlappingBuiltInResource", message });
+        };
+        let left = match self.objects.list(&defined.stored, "").await {
+            Ok(left) => left,
+            Err(error) => return Ok(Progress::Failed(format!("could not list instances: {}", error.message))),
+        };
+        if left.is_empty() {
+            return Ok(Progress::Done { reason: "InstanceDeletionCompleted", message: "removed all instances" });
+        }
+        // Another replica may have finished before the list was made, and these be the objects of a new definition.
+        self.definition().await?;
+        Ok(match self.delete(&defined.stored, &left).await {
+            Ok(()) => Progress::Deleting,
+            Err(error) => Progress::Failed(format!("could not issue all deletes: {}", error.message)),
+        })
+    }
+
+    /// The first failure is reported after all were tried.
+    async fn delete(&self, kind: &Arc<Kind>, objects: &[Arc<Stored>]) -> Result<(), Status> {
+        let mut outcome = Ok(());
+        for object in objects.iter().filter(|object| object.glance().deletion_timestamp.is_none()) {
+            let (context, options) = (Context::internal(CHECK), json!({"preconditions": {"uid": object.uid}}));
+            let deleted = self.objects.delete(&context, kind, &object.namespace, &object.name, &options).await;
+            outcome = outcome.and(unless_gone(deleted));
+        }
+        outcome
+    }
+
+    /// Writes the condition; the last one takes the finalizer away.
+    async fn report(&self, progress: &Progress) -> Result<(), Status> {
+        let (terminating, reason, message) = match progress {
+            Progress::Deleting => (true, "InstanceDeletionInProgress", "CustomResource deletion is in progress"),
+            Progress::Failed(why) => (true, "InstanceDeletionFailed", why.as_str()),
+            Progress::Done { reason, message } => (false, *reason, *message),
+        };
+        let context = Context::internal(CHECK);
+        let mut change = |definition: &mut Value| {
+            self.check_uid(definition)?;
+            conditions::set(definition, "Terminating", terminating, reason, message, &time::format(context.now));
+            if !terminating {
+                meta::remove_finalizer(definition, CLEANUP);
+            }
+            Ok(())
+        };
+        self.objects.update(&context, &self.definitions, "", &self.name, "status", &mut change).await.map(drop)
+    }
+
+    /// The definition as it is now.
+    async fn definition(&self) -> Result<Value, Status> {
+        let definition = self.objects.get(&self.definitions, "", &self.name).await?.value();
+        self.check_uid(&definition).map(|()| definition)
+    }
+
+    /// If another has its name, the definition is gone.
+    fn check_uid(&self, definition: &Value) -> Result<(), Status> {
+        if meta::uid(definition) == self.uid {
+            return Ok(());
+        }
+        Err(Status::not_found(&self.definitions.group_resource(), &self.name))
+    }
+}

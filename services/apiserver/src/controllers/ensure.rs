@@ -1,0 +1,108 @@
+//! Creates or updates an object to match its desired state.
+
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use futures::stream;
+use serde_json::{Value, json};
+use trireme_kinds::Kind;
+use trireme_machinery::meta;
+use trireme_machinery::status::Status;
+
+use crate::contract::{Context, Objects, Stored};
+
+/// How many objects are written at once: enough for the store to commit them together.
+const AT_ONCE: usize = 16;
+
+/// Creates `object` if it is not there, else lets `amend` change what is there. An unchanged object is not written.
+pub(crate) async fn ensure<F>(
+    objects: &dyn Objects,
+    controller: &str,
+    kind: &Arc<Kind>,
+    object: &Value,
+    amend: F,
+) -> Result<(), Status>
+where
+    F: Fn(&mut Value) + Send + Sync,
+{
+    let (namespace, name) = (meta::namespace(object), meta::name(object));
+    if let Some(stored) = objects.reader().get(kind, namespace, name) {
+        let before = stored.value();
+        let mut after = before.clone();
+        amend(&mut after);
+        if after == before {
+            return Ok(());
+        }
+    } else {
+        let context = Context::internal(controller);
+        match objects.create(&context, kind, namespace, object.clone()).await {
+            Ok(_) => return Ok(()),
+            Err(status) if status.is_already_exists() => {}
+            Err(status) => return Err(status),
+        }
+    }
+    let context = Context::internal(controller);
+    let mut change = |value: &mut Value| {
+        amend(value);
+        Ok(())
+    };
+    // Where someone deleted it meanwhile, the next round makes it again.
+    objects.update(&context, kind, namespace, name, "", &mut change).await.map(|_| ())
+}
+
+/// Deletes the very object that was looked at; if `as_seen`, only while nobody has changed it since. False: it is gone, or
+/// another one by now.
+pub(crate) async fn remove(
+    objects: &dyn Objects,
+    context: &Context,
+    kind: &Arc<Kind>,
+    stored: &Stored,
+    as_seen: bool,
+) -> Result<bool, Status> {
+    let mut options = json!({"preconditions": {"uid": &*stored.uid}});
+    if as_seen {
+        options["preconditions"]["resourceVersion"] = json!(stored.revision.to_string());
+    }
+    match objects.delete(context, kind, &stored.namespace, &stored.name, &options).await {
+        Ok(_) => Ok(true),
+        Err(status) if status.is_not_found() || status.is_conflict() => Ok(false),
+        Err(status) => Err(status),
+    }
+}
+
+/// What became of a write to an object that others may have deleted: then there is nothing left to do.
+pub(crate) fn unless_gone<T>(written: Result<T, Status>) -> Result<(), Status> {
+    match written {
+        Err(status) if !status.is_not_found() => Err(status),
+        _ => Ok(()),
+    }
+}
+
+/// [`ensure`] for many objects at once; the first failure is reported after all were tried.
+pub(crate) async fn ensure_all(
+    objects: &Arc<dyn Objects>,
+    controller: &'static str,
+    wanted: Vec<(Arc<Kind>, Value)>,
+    amend: fn(&Value, &mut Value),
+) -> Result<(), Status> {
+    let work = wanted.into_iter().map(|(kind, object)| one(objects.clone(), controller, kind, object, amend));
+    let results: Vec<Result<(), Status>> = stream::iter(work).buffer_unordered(AT_ONCE).collect().await;
+    results.into_iter().collect()
+}
+
+async fn one(
+    objects: Arc<dyn Objects>,
+    controller: &'static str,
+    kind: Arc<Kind>,
+    object: Value,
+    amend: fn(&Value, &mut Value),
+) -> Result<(), Status> {
+    ensure(objects.as_ref(), controller, &kind, &object, |value| amend(&object, value)).await
+}
+
+/// Adds to `value` what `wanted` has in this map (labels, annotations) and it lacks or has differently.
+pub(crate) fn merge_map(wanted: &Value, value: &mut Value, field: &str) {
+    for (key, text) in wanted["metadata"][field].as_object().into_iter().flatten() {
+        value["metadata"][field][key] = text.clone();
+    }
+}

@@ -1,0 +1,82 @@
+//! Maintains the default priority levels and flow schemas.
+//!
+//! Two of each are mandatory and always restored. The others are updated as long as their auto-update annotation allows it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use serde_json::Value;
+use trireme_kinds::Kind;
+use trireme_machinery::meta;
+use trireme_machinery::status::Status;
+
+use super::ensure::ensure_all;
+use super::{BootstrapController, Surroundings};
+use crate::contract::Objects;
+use crate::error::Error;
+use crate::flowcontrol::bootstrap::{self, AUTOUPDATE, GROUP, is_mandatory};
+
+/// The duty.
+pub(crate) struct FlowControl {
+    objects: Arc<dyn Objects>,
+    levels: Arc<Kind>,
+    schemas: Arc<Kind>,
+}
+
+impl FlowControl {
+    /// Keeps levels and schemas up.
+    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
+        Ok(Self {
+            objects: around.objects.clone(),
+            levels: around.kind(GROUP, "prioritylevelconfigurations")?,
+            schemas: around.kind(GROUP, "flowschemas")?,
+        })
+    }
+}
+
+#[async_trait]
+impl BootstrapController for FlowControl {
+    fn check(&self) -> &'static str {
+        "poststarthook/priority-and-fairness-config-producer"
+    }
+
+    fn rhythm(&self) -> Duration {
+        Duration::from_secs(60)
+    }
+
+    async fn run(&self) -> Result<(), Status> {
+        let levels = bootstrap::levels().into_iter().map(|object| (self.levels.clone(), object));
+        ensure_all(&self.objects, self.check(), levels.collect(), amend).await?;
+        let schemas = bootstrap::schemas().into_iter().map(|object| (self.schemas.clone(), object));
+        ensure_all(&self.objects, self.check(), schemas.collect(), amend).await
+    }
+}
+
+/// Brings back what the specification says; fields that were defaulted or added since stay.
+fn amend(wanted: &Value, value: &mut Value) {
+    if !is_mandatory(wanted) && meta::annotation(value, AUTOUPDATE) != Some("true") {
+        return;
+    }
+    overlay(&wanted["spec"], &mut value["spec"]);
+}
+
+fn overlay(wanted: &Value, value: &mut Value) {
+    match (wanted, value) {
+        (Value::Object(wanted), Value::Object(value)) => {
+            for (key, wanted) in wanted {
+                overlay(wanted, value.entry(key.clone()).or_insert(Value::Null));
+            }
+        }
+        (Value::Array(wanted), Value::Array(value)) if wanted.len() == value.len() => {
+            for (wanted, value) in wanted.iter().zip(value) {
+                overlay(wanted, value);
+            }
+        }
+        (wanted, value) => {
+            if wanted != value {
+                *value = wanted.clone();
+            }
+        }
+    }
+}

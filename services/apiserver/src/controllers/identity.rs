@@ -1,0 +1,192 @@
+//! Renews this replica's identity Lease, which holds its address, and deletes expired ones.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use tokio_util::sync::CancellationToken;
+use trireme_kinds::Kind;
+use trireme_machinery::status::Status;
+use trireme_machinery::{meta, time};
+use uuid::Uuid;
+
+use super::ensure::remove;
+use super::{BootstrapController, Surroundings};
+use crate::config::EndpointReconciler;
+use crate::contract::{Context, Objects, Reader, Stored};
+use crate::error::Error;
+
+const NAMESPACE: &str = "kube-system";
+const LABEL: &str = "apiserver.kubernetes.io/identity";
+const WHO: &str = "kube-apiserver";
+/// Where the replica is reached. Replicas write it for each other, into their own Leases.
+const ADDRESS: &str = "apiserver.trireme.io/advertise-address";
+const SECONDS: i64 = 3600;
+/// After how long without renewal a replica no longer counts for endpoints.
+const ALIVE: Duration = Duration::from_secs(35);
+
+/// The duty to say that this replica lives.
+pub(crate) struct Identity {
+    objects: Arc<dyn Objects>,
+    kind: Arc<Kind>,
+    name: String,
+    holder: String,
+    hostname: String,
+    /// Where others reach it; absent where it keeps out of the endpoints.
+    address: Option<String>,
+    leaves: CancellationToken,
+}
+
+/// The duty to remove the Leases of replicas that are gone.
+pub(crate) struct LeaseCollector {
+    objects: Arc<dyn Objects>,
+    kind: Arc<Kind>,
+    /// Our own Lease.
+    name: String,
+}
+
+/// The name of the replica that is reached there.
+pub(crate) fn name(advertise: IpAddr, port: u16) -> Result<String, Error> {
+    let seed = format!("{}/{advertise}:{port}", trireme_service::hostname()?);
+    let hash: String = hex::encode(Sha256::digest(seed)).chars().take(26).collect();
+    Ok(format!("apiserver-{hash}"))
+}
+
+impl Identity {
+    /// The identity of this process.
+    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
+        let hostname = trireme_service::hostname()?;
+        let name = name(around.advertise, around.port)?;
+        Ok(Self {
+            objects: around.objects.clone(),
+            kind: around.kind("coordination.k8s.io", "leases")?,
+            holder: format!("{name}_{}", Uuid::new_v4()),
+            name,
+            hostname,
+            address: (around.config.endpoint_reconciler_type == EndpointReconciler::Lease)
+                .then(|| format!("{}:{}", around.advertise, around.port)),
+            leaves: around.leaves.clone(),
+        })
+    }
+
+    /// Its counterpart for the others.
+    #[must_use]
+    pub(crate) fn burial(&self) -> LeaseCollector {
+        LeaseCollector { objects: self.objects.clone(), kind: self.kind.clone(), name: self.name.clone() }
+    }
+
+    async fn renew(&self) -> Result<(), Status> {
+        let context = Context::internal(self.check());
+        let now = time::format_micro(context.now);
+        // Nobody is to come any more to a server that ends.
+        let address = self.address.as_ref().filter(|_| !self.leaves.is_cancelled());
+        let mut object = json!({
+            "apiVersion": "coordination.k8s.io/v1",
+            "kind": "Lease",
+            "metadata": {
+                "namespace": NAMESPACE,
+                "name": self.name,
+                "labels": {LABEL: WHO, "kubernetes.io/hostname": self.hostname},
+            },
+            "spec": {"holderIdentity": self.holder, "leaseDurationSeconds": SECONDS, "renewTime": now},
+        });
+        if let Some(address) = address {
+            meta::set_annotation(&mut object, ADDRESS, address);
+        }
+        let mut change = |value: &mut Value| {
+            // An update of an absent Lease makes it.
+            if meta::name(value).is_empty() {
+                *value = object.clone();
+                return Ok(());
+            }
+            match address {
+                Some(address) => meta::set_annotation(value, ADDRESS, address),
+                None => drop(meta::remove_annotation(value, ADDRESS)),
+            }
+            meta::set_label(value, LABEL, WHO);
+            value["spec"]["holderIdentity"] = json!(self.holder);
+            value["spec"]["leaseDurationSeconds"] = json!(SECONDS);
+            value["spec"]["renewTime"] = json!(now);
+            Ok(())
+        };
+        self.objects.update(&context, &self.kind, NAMESPACE, &self.name, "", &mut change).await.map(|_| ())
+    }
+}
+
+impl LeaseCollector {
+    async fn bury(&self) -> Result<(), Status> {
+        let now = Timestamp::now();
+        for lease in identities(self.objects.reader(), &self.kind) {
+            let value = lease.value();
+            let duration = value["spec"]["leaseDurationSeconds"].as_i64().unwrap_or(SECONDS);
+            if *lease.name == *self.name || !is_older(&value, now, duration) {
+                continue;
+            }
+            let context = Context::internal(self.check());
+            if remove(self.objects.as_ref(), &context, &self.kind, &lease, true).await? {
+                tracing::info!(lease = &*lease.name, "removed the identity Lease of a dead replica");
+            }
+        }
+        Ok(())
+    }
+}
+
+fn identities(reader: &dyn Reader, kind: &Kind) -> Vec<Arc<Stored>> {
+    let mut leases = reader.list(kind, Some(NAMESPACE));
+    leases.retain(|lease| lease.label(LABEL) == Some(WHO));
+    leases
+}
+
+fn is_older(lease: &Value, now: Timestamp, seconds: i64) -> bool {
+    let renewed = lease["spec"]["renewTime"].as_str().and_then(|text| time::parse_micro(text).ok());
+    renewed.is_none_or(|renewed| now.as_second() - renewed.as_second() > seconds)
+}
+
+/// The addresses and ports of the replicas that live.
+pub(super) fn living(reader: &dyn Reader, kind: &Kind, now: Timestamp) -> Vec<(IpAddr, u16)> {
+    let alive = i64::try_from(ALIVE.as_secs()).unwrap_or(i64::MAX);
+    let leases = identities(reader, kind);
+    let addresses = leases.iter().filter_map(|lease| {
+        let value = lease.value();
+        if is_older(&value, now, alive) {
+            return None;
+        }
+        let (address, port) = meta::annotation(&value, ADDRESS)?.rsplit_once(':')?;
+        Some((address.parse().ok()?, port.parse().ok()?))
+    });
+    addresses.collect()
+}
+
+#[async_trait]
+impl BootstrapController for Identity {
+    fn check(&self) -> &'static str {
+        "poststarthook/start-kube-apiserver-identity-lease-controller"
+    }
+
+    fn rhythm(&self) -> Duration {
+        Duration::from_secs(10)
+    }
+
+    async fn run(&self) -> Result<(), Status> {
+        self.renew().await
+    }
+}
+
+#[async_trait]
+impl BootstrapController for LeaseCollector {
+    fn check(&self) -> &'static str {
+        "poststarthook/start-kube-apiserver-identity-lease-garbage-collector"
+    }
+
+    fn rhythm(&self) -> Duration {
+        Duration::from_secs(10)
+    }
+
+    async fn run(&self) -> Result<(), Status> {
+        self.bury().await
+    }
+}

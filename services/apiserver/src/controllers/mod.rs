@@ -1,0 +1,187 @@
+//! The bootstrap controllers, which maintain the objects that the API server itself is responsible for.
+//!
+//! Each [`BootstrapController`] is idempotent, so all replicas run all of them. It runs as a supervised task: once the watch cache has
+//! synced, then periodically, and soon after a failure. Its health check passes after the first success, or after the first
+//! attempt where upstream's does not wait.
+
+pub(crate) mod api_services;
+pub(crate) mod authentication_config;
+pub(crate) mod availability;
+pub(crate) mod definitions;
+pub(crate) mod ensure;
+pub(crate) mod flow_control;
+pub(crate) mod identity;
+pub(crate) mod kubernetes_service;
+pub(crate) mod namespaces;
+pub(crate) mod priority_classes;
+pub(crate) mod remote_documents;
+pub(crate) mod repair;
+pub(crate) mod roles;
+pub(crate) mod service_cidr;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio_util::sync::CancellationToken;
+use trireme_kinds::{Kind, Registry};
+use trireme_machinery::status::Status;
+use trireme_service::health::{Flag, Health, Scope};
+use trireme_service::tasks::Tasks;
+
+use crate::aggregation::Aggregation;
+use crate::allocator::Allocator;
+use crate::cache::Cache;
+use crate::checks;
+use crate::config::Config;
+use crate::contract::Objects;
+use crate::error::Error;
+use crate::required_kinds;
+
+/// How soon a duty is tried again after it failed; doubled up to its own rhythm.
+const FIRST_RETRY: Duration = Duration::from_millis(200);
+
+/// Something that is kept up.
+#[async_trait]
+pub(crate) trait BootstrapController: Send + Sync {
+    /// Its health check, in the name that upstream has for the same work.
+    fn check(&self) -> &'static str;
+
+    /// After how long it is looked at again.
+    fn rhythm(&self) -> Duration;
+
+    /// The kind that it looks at, if its changes are not to wait for the next look.
+    fn follows(&self) -> Option<&Kind> {
+        None
+    }
+
+    /// Whether the server is not ready before it was done once.
+    fn holds_readiness(&self) -> bool {
+        true
+    }
+
+    /// Makes what is there what it should be.
+    async fn run(&self) -> Result<(), Status>;
+}
+
+/// Everything that duties have in common.
+#[derive(Clone)]
+pub(crate) struct Surroundings {
+    /// Reads and writes.
+    pub(crate) objects: Arc<dyn Objects>,
+    /// The kinds.
+    pub(crate) registry: Arc<Registry>,
+    /// The flags.
+    pub(crate) config: Arc<Config>,
+    /// The address that the cluster reaches this replica under.
+    pub(crate) advertise: std::net::IpAddr,
+    /// The port of HTTPS.
+    pub(crate) port: u16,
+    /// The watch cache.
+    pub(crate) cache: Cache,
+    /// The API servers beside this one.
+    pub(crate) aggregation: Aggregation,
+    /// Cancelled when the server is told to end. It may go on for a while, and then its duties do, too.
+    pub(crate) leaves: CancellationToken,
+}
+
+impl Surroundings {
+    /// A kind that a duty needs.
+    pub(crate) fn kind(&self, group: &str, plural: &str) -> Result<Arc<Kind>, Error> {
+        required_kinds::kind(&self.registry, group, plural)
+    }
+}
+
+/// Starts all duties. `done` hears of each whenever it was done.
+pub(crate) fn start<F>(
+    around: &Surroundings,
+    allocator: &Arc<Allocator>,
+    tasks: &Tasks,
+    health: &Health,
+    done: F,
+) -> Result<(), Error>
+where
+    F: Fn(&'static str) + Clone + Send + Sync + 'static,
+{
+    let keep = |controllers: Vec<Arc<dyn BootstrapController>>| {
+        for controller in controllers {
+            let flag = health.flag(controller.check(), Scope::Live);
+            let (cache, leaves, done) = (around.cache.clone(), around.leaves.clone(), done.clone());
+            tasks.supervise(format!("duty {}", controller.check()), move || {
+                keep_up(controller.clone(), cache.clone(), leaves.clone(), flag.clone(), done.clone())
+            });
+        }
+    };
+    // In the order in which upstream's health pages list them.
+    let identity = identity::Identity::new(around)?;
+    let burial = identity.burial();
+    keep(vec![
+        Arc::new(definitions::Definitions::new(around)?),
+        Arc::new(namespaces::Namespaces::new(around)?),
+        Arc::new(authentication_config::AuthenticationConfig::new(around)?),
+        Arc::new(identity),
+        Arc::new(burial),
+    ]);
+    checks::filled(health, "poststarthook/storage-readiness", Scope::Live, &around.cache);
+    keep(vec![
+        Arc::new(repair::Repair::new(around, allocator)?),
+        Arc::new(roles::Roles::new(around)?),
+        Arc::new(priority_classes::PriorityClasses::new(around)?),
+        Arc::new(flow_control::FlowControl::new(around)?),
+        Arc::new(kubernetes_service::KubernetesService::new(around, allocator)?),
+        Arc::new(service_cidr::ServiceCidr::new(around, allocator)?),
+        Arc::new(availability::Availability::new(around)?),
+        Arc::new(remote_documents::RemoteDocuments::new(around)),
+        Arc::new(api_services::ApiServices::new(around)?),
+    ]);
+    Ok(())
+}
+
+/// Does a duty again and again, and at once when the server is told to end.
+async fn keep_up(
+    controller: Arc<dyn BootstrapController>,
+    cache: Cache,
+    leaves: CancellationToken,
+    flag: Flag,
+    done: impl Fn(&'static str),
+) {
+    // Before, everything would look as if it were missing.
+    if cache.heads().wait_for(|head| head.synced).await.is_err() {
+        return;
+    }
+    let mut retry = FIRST_RETRY;
+    loop {
+        let seen = controller.follows().map(|kind| (kind, cache.edition(&kind.storage)));
+        let knew = leaves.is_cancelled();
+        let outcome = controller.run().await;
+        if outcome.is_ok() || !controller.holds_readiness() {
+            flag.pass();
+        }
+        match outcome {
+            Ok(()) => {
+                done(controller.check());
+                retry = FIRST_RETRY;
+                let news = async {
+                    tokio::select! {
+                        () = changed(&cache, seen) => {}
+                        () = leaves.cancelled(), if !knew => {}
+                    }
+                };
+                _ = tokio::time::timeout(controller.rhythm(), news).await;
+            }
+            Err(status) => {
+                tracing::warn!(controller = controller.check(), error = %status, "bootstrap controller failed");
+                tokio::time::sleep(retry).await;
+                retry = (retry * 2).min(controller.rhythm());
+            }
+        }
+    }
+}
+
+/// Ends when a kind has changed since an edition; without one, never.
+async fn changed(cache: &Cache, since: Option<(&Kind, u64)>) {
+    let Some((kind, edition)) = since else { return std::future::pending().await };
+    if cache.heads().wait_for(|_| cache.edition(&kind.storage) != edition).await.is_err() {
+        std::future::pending().await
+    }
+}

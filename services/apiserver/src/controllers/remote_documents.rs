@@ -1,0 +1,296 @@
+//! Polls extension API servers for their discovery and OpenAPI documents, and keeps the last ones during an outage.
+//!
+//! Each server is polled independently, when its APIService changes or its documents are old.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
+use http::{HeaderName, Response};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+use trireme_machinery::codec::deep;
+use trireme_machinery::status::Status;
+
+use super::{BootstrapController, Surroundings};
+use crate::aggregation::{Aggregation, Server, entries};
+use crate::openapi::{Remote, Remotes, Specification};
+
+/// How long a list of resources may take, and how long a whole document.
+const TIMEOUT: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
+/// How soon a server that answered is asked again, and how soon one that did not.
+const AGAIN: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(5)];
+/// When one is asked again of which nothing was heard, not even that it failed.
+const LOST: Duration = Duration::from_secs(120);
+/// How many are asked at once.
+const MOST: usize = 16;
+/// How long everybody is waited for before this server is ready.
+const FIRST: Duration = Duration::from_secs(10);
+
+const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+
+/// The duty.
+pub(crate) struct RemoteDocuments {
+    asker: Poller,
+    /// Only the duty's own task has it.
+    round: Mutex<Round>,
+}
+
+/// Who was asked, and who is asked now.
+#[derive(Default)]
+struct Round {
+    /// By the APIService's name.
+    asked: HashMap<String, LastPoll>,
+    asking: JoinSet<(Arc<Server>, Remote)>,
+    /// Whether there was one before.
+    later: bool,
+}
+
+/// Who was asked last, and until when that will do.
+struct LastPoll {
+    server: Arc<Server>,
+    until: Instant,
+}
+
+/// Asks one server.
+#[derive(Clone)]
+struct Poller {
+    aggregation: Aggregation,
+}
+
+// === impl RemoteDocuments ===
+
+impl RemoteDocuments {
+    /// Keeps the documents up.
+    pub(crate) fn new(around: &Surroundings) -> Self {
+        Self::of(around.aggregation.clone())
+    }
+
+    fn of(aggregation: Aggregation) -> Self {
+        Self { asker: Poller { aggregation }, round: Mutex::default() }
+    }
+
+    /// Has those asked whose time has come, as far as there is room.
+    fn begin(&self, round: &mut Round) {
+        let aggregation = &self.asker.aggregation;
+        let (servers, remotes, now) = (aggregation.servers(), aggregation.remotes().load_full(), Instant::now());
+        round.asked.retain(|name, _| servers.iter().any(|server| server.name == *name));
+        for server in servers.iter() {
+            let asked = round.asked.get(&server.name);
+            let will_do = asked.is_some_and(|asked| Arc::ptr_eq(&asked.server, server) && now < asked.until);
+            if will_do || round.asking.len() >= MOST {
+                continue;
+            }
+            let before = remotes.get(&server.group, &server.version).cloned();
+            let (asker, server) = (self.asker.clone(), server.clone());
+            round.asked.insert(server.name.clone(), LastPoll { server: server.clone(), until: now + LOST });
+            round.asking.spawn(async move {
+                let remote = asker.read(&server, before.as_ref()).await;
+                (server, remote)
+            });
+        }
+    }
+
+    /// Lets everybody know what is known now, with what a server has just said.
+    fn publish(&self, said: Option<Remote>) {
+        let aggregation = &self.asker.aggregation;
+        let (remotes, said) = (aggregation.remotes(), said.map(Arc::new));
+        let before = remotes.load_full();
+        let of = |server: &Arc<Server>| {
+            let said = said.as_ref().filter(|said| said.group == server.group && said.version == server.version);
+            said.or_else(|| before.get(&server.group, &server.version)).cloned()
+        };
+        let now = Remotes::new(aggregation.servers().iter().filter_map(of).collect());
+        if !now.is(&before) {
+            remotes.store(Arc::new(now));
+        }
+    }
+}
+
+// === impl Asker ===
+
+impl Poller {
+    async fn get(
+        &self,
+        server: &Server,
+        path: &str,
+        headers: &[(HeaderName, &str)],
+        patience: Duration,
+    ) -> Result<Response<Bytes>, String> {
+        let address = self.aggregation.locate(server).map_err(|status| status.message)?;
+        address.ask(server, path, headers, patience).await
+    }
+
+    /// What a server says now, or has said before.
+    async fn read(&self, server: &Server, before: Option<&Arc<Remote>>) -> Remote {
+        let entry = match &server.discovery {
+            Some(list) => Ok(json!({"resources": entries::converted(list)})),
+            None if server.available => self.resources(server).await,
+            None => Err("service unavailable".to_owned()),
+        };
+        if let Err(why) = &entry {
+            tracing::debug!(api_service = server.name, why, "failed to fetch an aggregated API's discovery document");
+        }
+        let fresh = entry.is_ok();
+        let mut remote = Remote {
+            group: server.group.clone(),
+            version: server.version.clone(),
+            group_priority: server.group_priority,
+            version_priority: server.version_priority,
+            entry: entry.ok().or_else(|| Some(before?.entry.clone())).unwrap_or_else(|| json!({})),
+            fresh,
+            document: before.and_then(|before| before.document.clone()),
+            specification: before.and_then(|before| before.specification.clone()),
+            etag: before.map(|before| before.etag.clone()).unwrap_or_default(),
+        };
+        if fresh && server.available {
+            self.document(server, &mut remote).await;
+            self.specification(server, &mut remote).await;
+        }
+        remote
+    }
+
+    /// Its resources, as the aggregated document has them.
+    async fn resources(&self, server: &Server) -> Result<Value, String> {
+        let root = if server.group.is_empty() { "/api" } else { "/apis" };
+        let all = self.get(server, root, &[(ACCEPT, AGGREGATED)], TIMEOUT[0]).await?;
+        let content_type = all.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        if all.status() == 200 && content_type.contains("as=APIGroupDiscoveryList") && content_type.contains("v=v2") {
+            let list: Value = deep::from_slice(all.body()).map_err(|error| error.to_string())?;
+            return Ok(entries::find(&list, &server.group, &server.version));
+        }
+        let path = server.path();
+        let list = self.get(server, &path, &[(ACCEPT, "application/json")], TIMEOUT[0]).await?;
+        if list.status() != 200 {
+            return Err(format!("failed to download legacy discovery for {path}: {}", list.status()));
+        }
+        let list: Value = deep::from_slice(list.body()).map_err(|error| error.to_string())?;
+        Ok(json!({"resources": entries::converted(&list)}))
+    }
+
+    /// Where its OpenAPI document is.
+    async fn document(&self, server: &Server, remote: &mut Remote) {
+        if let Ok(index) = self.get(server, "/openapi/v3", &[(ACCEPT, "application/json")], TIMEOUT[0]).await
+            && !index.status().is_server_error()
+        {
+            let index: Value = deep::from_slice(index.body()).unwrap_or_default();
+            let key = server.path();
+            let url = &index["paths"][key.trim_start_matches('/')]["serverRelativeURL"];
+            remote.document = url.as_str().map(str::to_owned);
+        }
+    }
+
+    /// What its Swagger document says.
+    async fn specification(&self, server: &Server, remote: &mut Remote) {
+        let headers = [(ACCEPT, "application/json"), (IF_NONE_MATCH, remote.etag.as_str())];
+        let headers = if remote.etag.is_empty() { &headers[..1] } else { &headers[..] };
+        let Ok(answer) = self.get(server, "/openapi/v2", headers, TIMEOUT[1]).await else { return };
+        if answer.status() != 200 {
+            return;
+        }
+        let etag = answer.headers().get(ETAG).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
+        let path = format!("{}/", server.path());
+        let read = move || {
+            let document: Value = deep::from_slice(answer.body()).ok()?;
+            Some(Arc::new(Specification::new(document, &path)))
+        };
+        if let Ok(Some(specification)) = tokio::task::spawn_blocking(read).await {
+            (remote.specification, remote.etag) = (Some(specification), etag);
+        }
+    }
+}
+
+#[async_trait]
+impl BootstrapController for RemoteDocuments {
+    fn check(&self) -> &'static str {
+        "poststarthook/apiservice-discovery-controller"
+    }
+
+    fn rhythm(&self) -> Duration {
+        Duration::from_millis(500)
+    }
+
+    async fn run(&self) -> Result<(), Status> {
+        let mut round = self.round.lock().await;
+        // Who takes longer is heard in one of the next rounds.
+        let patience = if std::mem::replace(&mut round.later, true) { self.rhythm() } else { FIRST };
+        let until = Instant::now() + patience;
+        self.publish(None);
+        loop {
+            self.begin(&mut round);
+            let (server, remote) = match timeout_at(until, round.asking.join_next()).await {
+                Ok(Some(Ok(told))) => told,
+                Ok(Some(Err(error))) => {
+                    tracing::error!(%error, "request to an aggregated API server failed");
+                    continue;
+                }
+                Ok(None) | Err(_) => return Ok(()),
+            };
+            match round.asked.get_mut(&server.name) {
+                Some(asked) if Arc::ptr_eq(&asked.server, &server) => {
+                    asked.until = Instant::now() + if remote.fresh { AGAIN[0] } else { AGAIN[1] };
+                    self.publish(Some(remote));
+                }
+                // Its APIService is gone, or says something else now.
+                _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use clap::Parser as _;
+    use trireme_kinds::Registry;
+
+    use super::*;
+    use crate::auth::testing::Objects;
+    use crate::config::Config;
+
+    /// An APIService of a server at this port.
+    fn api_service(group: &str, port: u16, priority: i64) -> Value {
+        json!({
+            "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", "metadata": {"name": format!("v1.{group}")},
+            "spec": {
+                "group": group, "version": "v1", "groupPriorityMinimum": 1000, "versionPriority": priority,
+                "service": {"namespace": "a", "name": "here", "port": port}, "insecureSkipTLSVerify": true,
+            },
+            "status": {"conditions": [{"type": "Available", "status": "True"}]},
+        })
+    }
+
+    #[tokio::test]
+    async fn each_server_is_asked_for_itself() {
+        let listen = || TcpListener::bind("127.0.0.1:0").unwrap();
+        // One that takes connections and says nothing, and one that is not there.
+        let silent = listen();
+        let (silent_port, gone_port) = (silent.local_addr().unwrap().port(), listen().local_addr().unwrap().port());
+        let reader = Objects::of([
+            json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "here", "namespace": "a"},
+                "spec": {"type": "ExternalName", "externalName": "127.0.0.1"}}),
+            api_service("gone.example.com", gone_port, 1),
+        ]);
+        let config = Config::try_parse_from(["trireme-apiserver"]).unwrap();
+        let aggregation = Aggregation::new(reader.clone(), Registry::builtin(), &config).unwrap();
+        let controller = RemoteDocuments::of(aggregation.clone());
+        let priority = |group: &str| aggregation.remotes().load().get(group, "v1").map(|known| known.version_priority);
+        controller.run().await.unwrap();
+        assert_eq!(priority("gone.example.com"), Some(1));
+
+        reader.put(api_service("silent.example.com", silent_port, 1));
+        controller.run().await.unwrap();
+        assert_eq!(controller.round.lock().await.asking.len(), 1);
+        // A change is heard of while another server is still waited for, and that one is not asked twice.
+        reader.put(api_service("gone.example.com", gone_port, 2));
+        controller.run().await.unwrap();
+        assert_eq!((priority("gone.example.com"), priority("silent.example.com")), (Some(2), None));
+        assert_eq!(controller.round.lock().await.asking.len(), 1);
+    }
+}

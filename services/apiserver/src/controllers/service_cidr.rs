@@ -1,0 +1,66 @@
+//! Maintains the ServiceCIDR `kubernetes`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use serde_json::{Value, json};
+use trireme_kinds::Kind;
+use trireme_machinery::status::Status;
+use trireme_machinery::{conditions, time};
+
+use super::ensure::ensure;
+use super::{BootstrapController, Surroundings};
+use crate::allocator::Allocator;
+use crate::contract::{Context, Objects};
+use crate::error::Error;
+
+const NAME: &str = "kubernetes";
+
+/// The duty.
+pub(crate) struct ServiceCidr {
+    objects: Arc<dyn Objects>,
+    kind: Arc<Kind>,
+    ranges: Vec<String>,
+}
+
+impl ServiceCidr {
+    /// Publishes the ranges of the flags.
+    pub(crate) fn new(around: &Surroundings, allocator: &Allocator) -> Result<Self, Error> {
+        Ok(Self {
+            objects: around.objects.clone(),
+            kind: around.kind("networking.k8s.io", "servicecidrs")?,
+            ranges: allocator.ranges().iter().map(ToString::to_string).collect(),
+        })
+    }
+}
+
+#[async_trait]
+impl BootstrapController for ServiceCidr {
+    fn check(&self) -> &'static str {
+        "poststarthook/start-kubernetes-service-cidr-controller"
+    }
+
+    fn rhythm(&self) -> Duration {
+        Duration::from_secs(60)
+    }
+
+    async fn run(&self) -> Result<(), Status> {
+        let object = json!({
+            "apiVersion": "networking.k8s.io/v1",
+            "kind": "ServiceCIDR",
+            "metadata": {"name": NAME},
+            "spec": {"cidrs": self.ranges},
+        });
+        ensure(self.objects.as_ref(), self.check(), &self.kind, &object, |_| {}).await?;
+        let context = Context::internal(self.check());
+        let mut change = |value: &mut Value| {
+            if !conditions::holds(value, "Ready") {
+                let message = "Kubernetes default Service CIDR is ready";
+                conditions::set(value, "Ready", true, "", message, &time::format(context.now));
+            }
+            Ok(())
+        };
+        self.objects.update(&context, &self.kind, "", NAME, "status", &mut change).await.map(|_| ())
+    }
+}

@@ -1,0 +1,239 @@
+//! The actor that applies the flow control objects, maintains each FlowSchema's `Dangling` condition, and rebalances seats.
+
+use std::collections::BTreeSet;
+use std::hash::RandomState;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use trireme_kinds::{Kind, Registry};
+use trireme_machinery::status::Status;
+use trireme_machinery::{conditions, time};
+
+use super::FlowControl;
+use super::bootstrap::{GROUP, mandatory_levels, mandatory_schemas};
+use super::levels::Levels;
+use super::schema::{Schema, SchemaMetrics};
+use super::specs::{LevelSpec, Object, SchemaSpec};
+use crate::cache::{Begin, CacheReader, Dispatch, Selection, Subscription};
+use crate::contract::context::FlowIds;
+use crate::contract::{Context, Objects, Reader as _, Stored};
+use crate::error::Error;
+use crate::required_kinds;
+use crate::storage::keys;
+
+/// How often seats are moved.
+const RHYTHM: Duration = Duration::from_secs(10);
+/// How long the cache may take to publish what it has told.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// What the actor is called where it writes.
+const NAME: &str = "priority-and-fairness-config-consumer";
+
+/// The actor.
+pub(crate) struct Controller {
+    control: FlowControl,
+    levels: Levels,
+    hasher: RandomState,
+    /// Whether a FlowSchema could not be told.
+    behind: bool,
+}
+
+/// What it reads and writes.
+struct World {
+    objects: Arc<dyn Objects>,
+    reader: CacheReader,
+}
+
+/// The kinds of the objects.
+struct Kinds {
+    levels: Arc<Kind>,
+    schemas: Arc<Kind>,
+}
+
+// === impl Keeper ===
+
+impl Controller {
+    /// Priority and fairness over this many seats, and its actor. Before the actor runs there are the two levels that there always
+    /// are: one that is never held up, and one for everybody else. Called within the runtime that lives as long as the server.
+    pub(crate) fn new(seats: usize) -> (FlowControl, Self) {
+        let control = FlowControl::new(Vec::new());
+        let levels = Levels::new(seats);
+        let mut keeper = Self { control: control.clone(), levels, hasher: RandomState::new(), behind: false };
+        keeper.set(Vec::new(), Vec::new());
+        (control, keeper)
+    }
+
+    /// Works until the cache stops.
+    pub(crate) async fn run(mut self, objects: Arc<dyn Objects>, reader: CacheReader) {
+        if let Err(error) = self.follow(&World { objects, reader }).await {
+            tracing::debug!(%error, "the priority and fairness controller stopped");
+        }
+    }
+
+    async fn follow(&mut self, world: &World) -> Result<(), Error> {
+        if world.reader.cache.heads().wait_for(|head| head.synced).await.is_err() {
+            return Err(Error::Stopped("the watch cache"));
+        }
+        // Whether they are served or not.
+        let kind = |plural: &str| required_kinds::kind(Registry::builtin(), GROUP, plural);
+        let kinds = Kinds { levels: kind("prioritylevelconfigurations")?, schemas: kind("flowschemas")? };
+        let mut rhythm = interval(RHYTHM);
+        rhythm.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let mut levels = subscribe(world, &kinds.levels).await?;
+            let mut schemas = subscribe(world, &kinds.schemas).await?;
+            self.digest(world, &kinds).await;
+            loop {
+                let told = tokio::select! {
+                    told = levels.events.recv() => told,
+                    told = schemas.events.recv() => told,
+                    _ = rhythm.tick() => {
+                        if self.behind || self.levels.has_leftovers() {
+                            self.digest(world, &kinds).await;
+                        } else {
+                            self.levels.adjust();
+                        }
+                        continue;
+                    }
+                };
+                // The watch is over: there is another one to be had.
+                let Some(Dispatch::Event(_, event)) = told else { break };
+                let mut revision = event.revision;
+                for events in [&mut levels.events, &mut schemas.events] {
+                    while let Ok(Dispatch::Event(_, event)) = events.try_recv() {
+                        revision = revision.max(event.revision);
+                    }
+                }
+                world.reader.cache.reached(revision, Instant::now() + TIMEOUT).await;
+                self.digest(world, &kinds).await;
+            }
+        }
+    }
+
+    /// Takes the objects as they are now, and tells the FlowSchemas what is to be told.
+    async fn digest(&mut self, world: &World, kinds: &Kinds) {
+        let levels = world.reader.list(&kinds.levels, None);
+        let levels: Vec<Object<LevelSpec>> = levels.iter().filter_map(|stored| Object::read(stored)).collect();
+        let there: BTreeSet<String> = levels.iter().map(|level| level.name.clone()).collect();
+        let schemas = world.reader.list(&kinds.schemas, None).into_iter();
+        let schemas: Vec<_> = schemas.filter_map(|stored| Some((Object::read(&stored)?, stored))).collect();
+        let level_of = |schema: &Object<SchemaSpec>| schema.spec.priority_level_configuration.name.clone();
+        let usable = schemas.iter().map(|(schema, _)| schema).filter(|schema| there.contains(&level_of(schema)));
+        self.set(levels, usable.cloned().collect());
+        self.control.inner.digested.store(true, Ordering::Relaxed);
+        self.behind = false;
+        for (schema, stored) in schemas {
+            let level = level_of(&schema);
+            if let Err(status) = tell(world, &kinds.schemas, &stored, &level, there.contains(&level)).await {
+                tracing::warn!(error = %status, schema = schema.name, "failed to update a FlowSchema's Dangling condition");
+                self.behind = true;
+            }
+        }
+    }
+
+    /// These are the levels and schemas now, beside those that there always are.
+    fn set(&mut self, mut levels: Vec<Object<LevelSpec>>, mut schemas: Vec<Object<SchemaSpec>>) {
+        for level in mandatory_levels().iter().filter_map(Object::of) {
+            if levels.iter().all(|other| other.name != level.name) {
+                levels.push(level);
+            }
+        }
+        self.levels.set(levels);
+        self.control.inner.levels.store(Arc::new(self.levels.shown()));
+        for schema in mandatory_schemas().iter().filter_map(Object::of) {
+            if schemas.iter().all(|other| other.name != schema.name) {
+                schemas.push(schema);
+            }
+        }
+        schemas.sort_by(|a, b| (a.spec.matching_precedence, &a.name).cmp(&(b.spec.matching_precedence, &b.name)));
+        let schemas = schemas.into_iter().filter_map(|schema| self.schema(schema)).collect();
+        self.control.inner.schemas.store(Arc::new(schemas));
+    }
+
+    fn schema(&self, object: Object<SchemaSpec>) -> Option<Arc<Schema>> {
+        let kept = self.levels.get(&object.spec.priority_level_configuration.name)?;
+        Some(Arc::new(Schema {
+            figures: SchemaMetrics::new(&kept.object.name, &object.name),
+            ids: Arc::new(FlowIds { schema: object.uid, level: kept.object.uid.clone() }),
+            name: object.name,
+            rules: object.spec.rules,
+            method: object.spec.distinguisher_method,
+            exempt: kept.object.spec.is_exempt(),
+            most_of_one: kept.object.spec.most_of_one(kept.nominal),
+            level: kept.level.clone(),
+            hasher: self.hasher.clone(),
+        }))
+    }
+}
+
+/// What happens to the objects of a kind from now on.
+async fn subscribe(world: &World, kind: &Kind) -> Result<Subscription, Error> {
+    let all = Arc::new(Selection::all(keys::key(&world.reader.root, &kind.storage, "", "")));
+    world.reader.cache.subscribe(&kind.storage, all, Begin::Now).await?.map_err(|_| Error::Compacted)
+}
+
+/// Says in a FlowSchema's status whether its level is there, if it does not say so already.
+async fn tell(world: &World, kind: &Arc<Kind>, stored: &Stored, level: &str, there: bool) -> Result<(), Status> {
+    let context = Context::internal(NAME);
+    let now = time::format(context.now);
+    let mut told = stored.value();
+    if !settle(&mut told, level, there, &now) {
+        return Ok(());
+    }
+    let mut change = |value: &mut Value| {
+        settle(value, level, there, &now);
+        Ok(())
+    };
+    match world.objects.update(&context, kind, "", &stored.name, "status", &mut change).await {
+        Err(status) if !status.is_not_found() => Err(status),
+        _ => Ok(()),
+    }
+}
+
+/// Answers whether anything had to be changed.
+fn settle(schema: &mut Value, level: &str, there: bool, now: &str) -> bool {
+    let (reason, how) = if there { ("Found", "and it exists") } else { ("NotFound", "but there is no such object") };
+    let message = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {how}");
+    let before = schema["status"].clone();
+    conditions::set(schema, "Dangling", !there, reason, &message, now);
+    schema["status"] != before
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::contract::{RequestInfo, UserInfo};
+
+    #[tokio::test]
+    async fn before_there_are_objects_masters_are_exempt_and_all_others_share_the_seats() {
+        let (control, keeper) = Controller::new(600);
+        let schema = |groups: &[&str]| {
+            let info = RequestInfo::parse("GET", "/api/v1/pods", false, None);
+            control.schema(&UserInfo::new("u", groups), &info).unwrap()
+        };
+        assert_eq!(schema(&["system:masters", "system:authenticated"]).name, "exempt");
+        assert_eq!(schema(&["system:authenticated"]).name, "catch-all");
+        // Who is in no group either.
+        assert_eq!(schema(&[]).name, "catch-all");
+        assert_eq!(keeper.levels.get("catch-all").unwrap().nominal, 600);
+        assert!(!control.is_digested());
+    }
+
+    #[test]
+    fn a_schema_is_told_once_whether_its_level_is_there() {
+        let mut schema = json!({"status": {"conditions": [{"type": "Other"}]}});
+        assert!(settle(&mut schema, "l", false, "t1"));
+        assert!(!settle(&mut schema, "l", false, "t2"));
+        let conditions = schema["status"]["conditions"].as_array().unwrap();
+        let why =
+            "This FlowSchema references the PriorityLevelConfiguration object named \"l\" but there is no such object";
+        assert_eq!(conditions.len(), 2);
+        assert_eq!((&conditions[1]["status"], &conditions[1]["message"]), (&json!("True"), &json!(why)));
+        assert!(settle(&mut schema, "l", true, "t3"));
+        assert_eq!(schema["status"]["conditions"][1]["reason"], "Found");
+    }
+}

@@ -1,0 +1,175 @@
+//! The specs of PriorityLevelConfigurations and FlowSchemas.
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use trireme_machinery::meta;
+
+use super::deck::Deck;
+use super::queues::Rule;
+use super::rules;
+use crate::contract::Stored;
+
+/// A part of a level's seats that a request may take at most.
+const PART_OF_ONE: f64 = 0.15;
+
+/// An object of either kind, as far as it matters here.
+#[derive(Debug, Clone)]
+pub(super) struct Object<S> {
+    pub(super) name: String,
+    pub(super) uid: String,
+    pub(super) spec: S,
+}
+
+/// The specification of a priority level.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct LevelSpec {
+    exempt: Option<Shares>,
+    limited: Option<Limited>,
+}
+
+/// How many seats a level has in relation to others.
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Shares {
+    pub(super) nominal_concurrency_shares: u32,
+    pub(super) lendable_percent: u32,
+    pub(super) borrowing_limit_percent: Option<u32>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Limited {
+    #[serde(flatten)]
+    shares: Shares,
+    limit_response: Response,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+struct Response {
+    queuing: Option<Queuing>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Queuing {
+    queues: usize,
+    hand_size: usize,
+    queue_length_limit: usize,
+}
+
+/// The specification of a flow schema.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct SchemaSpec {
+    pub(super) priority_level_configuration: Reference,
+    pub(super) matching_precedence: i32,
+    pub(super) distinguisher_method: Option<Method>,
+    pub(super) rules: Vec<rules::Rule>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(super) struct Reference {
+    pub(super) name: String,
+}
+
+/// What tells the flows of a schema apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(tag = "type")]
+pub(super) enum Method {
+    /// The user.
+    ByUser,
+    /// The namespace.
+    ByNamespace,
+}
+
+// === impl Object ===
+
+impl<S: DeserializeOwned> Object<S> {
+    /// One that there always is.
+    pub(super) fn of(value: &Value) -> Option<Self> {
+        let spec = S::deserialize(&value["spec"]).ok()?;
+        Some(Self { name: meta::name(value).to_owned(), uid: meta::uid(value).to_owned(), spec })
+    }
+
+    /// Out of the cache. One that can't be read is as if it were not there.
+    pub(super) fn read(stored: &Stored) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Whole<S> {
+            spec: S,
+        }
+        match serde_json::from_slice::<Whole<S>>(&stored.body) {
+            Ok(Whole { spec }) => Some(Self { name: stored.name.to_string(), uid: stored.uid.to_string(), spec }),
+            Err(error) => {
+                let kind = &stored.type_meta.kind;
+                tracing::warn!(%error, name = %stored.name, "ignoring an invalid {kind}");
+                None
+            }
+        }
+    }
+}
+
+// === impl LevelSpec ===
+
+impl LevelSpec {
+    /// Whether nobody of it is ever held up.
+    pub(super) fn is_exempt(&self) -> bool {
+        self.limited.is_none()
+    }
+
+    pub(super) fn shares(&self) -> Shares {
+        let limited = self.limited.as_ref().map(|limited| limited.shares);
+        limited.or(self.exempt).unwrap_or_default()
+    }
+
+    /// What becomes of those that can't be served at once.
+    pub(super) fn rule(&self) -> Rule {
+        match self.limited.as_ref().map(|limited| limited.limit_response.queuing) {
+            None => Rule::Exempt,
+            Some(None) => Rule::Reject,
+            Some(Some(Queuing { queues, hand_size, queue_length_limit })) => {
+                Rule::Queue(Deck::new(queues, hand_size), queue_length_limit)
+            }
+        }
+    }
+
+    /// How many seats one request may have at most, of a level with so many; None without queues.
+    pub(super) fn most_of_one(&self, seats: usize) -> Option<usize> {
+        let queuing = self.limited.as_ref()?.limit_response.queuing?;
+        let part = (seats as f64 * PART_OF_ONE).ceil() as usize;
+        Some(part.min(seats / queuing.hand_size.max(1)).max(1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Upstream's table: seats, hand, the most seats of one request.
+    #[test]
+    fn one_request_takes_a_part_of_its_level() {
+        for (seats, hand, most) in [
+            (5, 6, 1),
+            (10, 6, 1),
+            (15, 6, 2),
+            (20, 6, 3),
+            (35, 6, 5),
+            (100, 6, 15),
+            (200, 6, 30),
+            (10, 1, 2),
+            (100, 20, 5),
+        ] {
+            let spec = json!({
+                "type": "Limited",
+                "limited": {"nominalConcurrencyShares": 7, "limitResponse": {"type": "Queue", "queuing": {"handSize": hand}}},
+            });
+            let spec: LevelSpec = serde_json::from_value(spec).unwrap();
+            assert_eq!(spec.most_of_one(seats), Some(most), "{seats} seats, a hand of {hand}");
+            assert_eq!(spec.shares().nominal_concurrency_shares, 7);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Compares the data of ControllerRevisions.
+//!
+//! Upstream compares the submitted bytes, so it rejects an update that only reformats them. Here only whitespace is
+//! compared, since Go may sort and escape differently.
+
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use trireme_kinds::Kind;
+use trireme_machinery::codec::deep;
+use trireme_machinery::field;
+use trireme_machinery::path::Path;
+
+use crate::contract::{Context, Stored};
+
+/// The field that is kept as it was written.
+pub(crate) const DATA: &str = "data";
+
+#[derive(Deserialize)]
+struct Revision<'a> {
+    #[serde(borrow)]
+    data: &'a RawValue,
+}
+
+fn minds(kind: &Kind) -> bool {
+    kind.group == "apps" && kind.plural == "controllerrevisions"
+}
+
+/// The text of the data in an object's JSON, if its kind minds. It is on one line, as an event of a watch has to be.
+pub(crate) fn of(kind: &Kind, json: &[u8]) -> Option<String> {
+    if !minds(kind) {
+        return None;
+    }
+    let revision: Revision<'_> = deep::from_slice(json).ok()?;
+    Some(revision.data.get().replace(['\r', '\n'], " "))
+}
+
+/// The text that is to be stored when `old` becomes `new`, if it is another than we would print.
+pub(crate) fn kept(context: &Context, kind: &Kind, old: Option<&Stored>, new: Option<&Value>) -> Option<String> {
+    if !minds(kind) {
+        return None;
+    }
+    let text = match old {
+        Some(stored) => of(kind, &stored.body)?,
+        None => context.wording()?,
+    };
+    // Plugins may have changed what was sent.
+    let is_it = has_blanks(&text) && says(&text, new?.get(DATA)?);
+    is_it.then_some(text)
+}
+
+/// The refusal of data that says what it said, in other words.
+pub(crate) fn changed(context: &Context, kind: &Kind, new: &Value, stored: &Stored) -> Option<field::Error> {
+    if context.internal || !minds(kind) {
+        return None;
+    }
+    let (old, data) = (of(kind, &stored.body)?, new.get(DATA)?);
+    // A patch changes what upstream has printed, and that without blanks.
+    let sent = if context.info.verb == "patch" { data.to_string() } else { context.wording()? };
+    let is_reworded = old != sent && (has_blanks(&old) || has_blanks(&sent));
+    // Other data is refused by its kind.
+    (is_reworded && says(&old, data)).then(|| field::invalid(&Path::new(DATA), data, "field is immutable"))
+}
+
+fn says(text: &str, data: &Value) -> bool {
+    deep::from_slice::<Value>(text.as_bytes()).is_ok_and(|said| said == *data)
+}
+
+/// Whether there are blanks in a JSON text that mean nothing.
+fn has_blanks(json: &str) -> bool {
+    let (mut quoted, mut escaped) = (false, false);
+    json.bytes().any(|byte| {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'"' => quoted = !quoted,
+            _ => {}
+        }
+        !quoted && byte.is_ascii_whitespace()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use trireme_kinds::Registry;
+
+    use super::*;
+
+    #[test]
+    fn the_text_of_the_data_is_found_and_its_blanks() {
+        let find = |group: &str, resource: &str, json: &str| {
+            of(&Registry::builtin().by_resource(group, "v1", resource).unwrap(), json.as_bytes())
+        };
+        let text = "{ \"revision\": 1, \"data\" : {\"a\":\n1} }";
+        assert_eq!(find("apps", "controllerrevisions", text).as_deref(), Some("{\"a\": 1}"));
+        assert_eq!(find("apps", "controllerrevisions", "{\"revision\":1}"), None);
+        assert_eq!(find("", "configmaps", text), None);
+        for (json, there) in [
+            (r#"{"a":1}"#, false),
+            (r#"{"a b":"c \" d\\"}"#, false),
+            (r#"{"a":"\\" }"#, true),
+            (r#"{"a":[1, 2]}"#, true),
+        ] {
+            assert_eq!(has_blanks(json), there, "{json}");
+        }
+    }
+}

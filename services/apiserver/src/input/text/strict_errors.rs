@@ -1,0 +1,122 @@
+//! Orders the errors of strict decoding as upstream does.
+
+use std::collections::HashMap;
+
+use trireme_machinery::go;
+
+use super::Text;
+
+const UNKNOWN: &str = "unknown field ";
+const DUPLICATE: &str = "duplicate field ";
+/// A longer path is not looked for, and its complaint comes last: it would be spelled anew for every field below it.
+const LONGEST_PATH: usize = 512;
+
+/// Where a path stands in a text.
+#[derive(Default)]
+struct Position {
+    first: Option<usize>,
+    again: Option<usize>,
+}
+
+/// Complaints about a text as a decoder makes them that reads on and on: where they stand, and none about what lies in
+/// a field that it does not know.
+pub(crate) fn in_order(text: &[u8], duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
+    if duplicates.len() + unknown.len() < 2 {
+        return duplicates.into_iter().chain(unknown).collect();
+    }
+    match Text::read(text) {
+        Some(text) => text.in_order(duplicates, unknown),
+        None => duplicates.into_iter().chain(unknown).collect(),
+    }
+}
+
+impl Text {
+    /// See [`in_order`].
+    pub(crate) fn in_order(&self, duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
+        let paths = duplicates.iter().chain(&unknown).filter_map(|complaint| quoted(complaint));
+        let mut places: HashMap<_, _> = paths.map(|path| (path, Position::default())).collect();
+        self.walk(&mut String::new(), &mut 0, &mut places);
+        let skipped: Vec<&str> = unknown.iter().filter_map(|text| path(text, UNKNOWN)).collect();
+        let heard = |duplicate: &String| {
+            let Some(path) = path(duplicate, DUPLICATE) else { return true };
+            !skipped.iter().any(|outer| {
+                path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+            })
+        };
+        let place = |complaint: &String| {
+            let place = places.get(quoted(complaint)?)?;
+            place.again.filter(|_| complaint.starts_with(DUPLICATE)).or(place.first)
+        };
+        let mut all: Vec<String> = duplicates.iter().filter(|text| heard(text)).chain(&unknown).cloned().collect();
+        all.sort_by_cached_key(|complaint| place(complaint).unwrap_or(usize::MAX));
+        all
+    }
+
+    /// Notes where the paths of `places` stand, which are quoted as in complaints.
+    fn walk(&self, path: &mut String, at: &mut usize, places: &mut HashMap<&str, Position>) {
+        let length = path.len();
+        match self {
+            Self::Scalar(_) => {}
+            Self::List(list) => {
+                for (i, item) in list.iter().enumerate() {
+                    path.push_str(&format!("[{i}]"));
+                    item.walk(path, at, places);
+                    path.truncate(length);
+                }
+            }
+            Self::Map(entries) => {
+                for (key, value) in entries.iter().filter(|(key, _)| length + key.len() < LONGEST_PATH) {
+                    if length > 0 {
+                        path.push('.');
+                    }
+                    path.push_str(key);
+                    *at += 1;
+                    if let Some(Position { first, again }) = places.get_mut(go::quote(path).as_str()) {
+                        let place = if first.is_none() { first } else { again };
+                        place.get_or_insert(*at);
+                    }
+                    value.walk(path, at, places);
+                    path.truncate(length);
+                }
+            }
+        }
+    }
+}
+
+/// The path of a complaint, in its quotes.
+fn quoted(complaint: &str) -> Option<&str> {
+    complaint.strip_prefix(UNKNOWN).or_else(|| complaint.strip_prefix(DUPLICATE))
+}
+
+/// The path that a complaint quotes.
+fn path<'a>(complaint: &'a str, what: &str) -> Option<&'a str> {
+    complaint.strip_prefix(what)?.strip_prefix('"')?.strip_suffix('"')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ordered(text: &str, duplicates: &[&str], unknown: &[&str]) -> Vec<String> {
+        let said = |what: &str, paths: &[&str]| paths.iter().map(|path| format!("{what}\"{path}\"")).collect();
+        in_order(text.as_bytes(), said(DUPLICATE, duplicates), said(UNKNOWN, unknown))
+    }
+
+    /// As sigs.k8s.io/json tells them.
+    #[test]
+    fn complaints_stand_as_their_fields_do() {
+        let text = r#"{"z":1,"spec":{"y":1,"l":[{"b":1},{"b":1,"a":2}],"n":1,"n":2},"a":{"q":1,"q":1}}"#;
+        assert_eq!(
+            ordered(text, &["spec.n", "a.q"], &["a", "spec.l[1].a", "spec.l[1].b", "spec.y", "z"]),
+            [
+                "unknown field \"z\"",
+                "unknown field \"spec.y\"",
+                "unknown field \"spec.l[1].b\"",
+                "unknown field \"spec.l[1].a\"",
+                "duplicate field \"spec.n\"",
+                "unknown field \"a\"",
+            ]
+        );
+        assert_eq!(ordered("{nope", &["b"], &["a"]), ["duplicate field \"b\"", "unknown field \"a\""]);
+    }
+}

@@ -1,0 +1,58 @@
+//! Field selectors on custom resources with a conversion webhook, which can be evaluated only after conversion.
+
+use std::iter;
+use std::sync::Arc;
+
+use trireme_kinds::Kind;
+use trireme_machinery::fields;
+use trireme_machinery::status::Status;
+
+use super::versions;
+use crate::cache::{Change, Event, Selection};
+use crate::conversion::{Converter, is_by_webhook};
+
+/// What of a selection can be said of objects as they are stored; None if that is all of it.
+pub(super) fn before_conversion(kind: &Kind, selection: &Selection) -> Option<Selection> {
+    let of_every_version =
+        |wanted: &fields::Requirement| matches!(wanted.field.as_str(), "metadata.name" | "metadata.namespace");
+    if !is_by_webhook(kind) || selection.fields.requirements().iter().all(of_every_version) {
+        return None;
+    }
+    Some(Selection { fields: fields::Selector::everything(), ..selection.clone() })
+}
+
+/// Events of a watch that may belong to its selection.
+pub(super) struct UnfilteredEvents {
+    selection: Arc<Selection>,
+    events: Vec<Arc<Event>>,
+}
+
+// === impl Unjudged ===
+
+impl UnfilteredEvents {
+    pub(super) fn new(selection: Arc<Selection>) -> Self {
+        Self { selection, events: Vec::new() }
+    }
+
+    pub(super) fn push(&mut self, event: Arc<Event>) {
+        self.events.push(event);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.events.clear();
+    }
+
+    /// Those that do belong to it, in the version that is asked for, and what they are to it.
+    pub(super) async fn judge(&self, converter: &Converter, kind: &Arc<Kind>) -> Result<Vec<(Change, Event)>, Status> {
+        let objects = self.events.iter().flat_map(|event| iter::once(&event.object).chain(&event.previous));
+        let mut converted = versions::in_version(converter, kind, objects.cloned().collect()).await?.into_iter();
+        let mut judged = Vec::new();
+        for event in &self.events {
+            let Some(object) = converted.next() else { break };
+            let previous = event.previous.as_ref().and_then(|_| converted.next());
+            let event = Event::new(event.revision, object, previous, event.deleted);
+            judged.extend(self.selection.change(&event).map(|change| (change, event)));
+        }
+        Ok(judged)
+    }
+}

@@ -1,0 +1,67 @@
+//! Delays requests during startup instead of rejecting them.
+//!
+//! A new server has not yet loaded any role, Namespace or ServiceAccount. So a resource request waits until the watch cache
+//! has synced, and a denied one is authorized again once the default roles exist. Both waits are bounded, and the first
+//! timeout of the second one disables it.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use trireme_machinery::status::Status;
+
+use super::engine::Engine;
+
+/// How long a request waits, as long as upstream's admission plugins wait for their informers.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether the default roles were looked after once.
+pub(super) struct Roles {
+    there: watch::Sender<bool>,
+}
+
+impl Default for Roles {
+    fn default() -> Self {
+        Self { there: watch::Sender::new(false) }
+    }
+}
+
+impl Engine {
+    /// The default roles are there: refusals are final from now on.
+    pub(crate) fn roles_are_there(&self) {
+        self.roles.there.send_if_modified(|there| !std::mem::replace(there, true));
+    }
+
+    /// Waits until the watch cache is filled.
+    pub(crate) async fn filled(&self, deadline: Instant) -> Result<(), Status> {
+        if self.cache.head().synced || self.cache.reached(0, deadline.min(Instant::now() + TIMEOUT)).await {
+            return Ok(());
+        }
+        Err(Status::too_many_requests("the API server's cache is not filled yet", 1))
+    }
+
+    /// Whether a refusal is worth a second judgement: the server was still starting, and is not any more.
+    pub(crate) async fn warmed(&self, refusal: &Status, deadline: Instant) -> bool {
+        let mut there = self.roles.there.subscribe();
+        if !matches!(refusal.code, 401 | 403) || *there.borrow_and_update() {
+            return false;
+        }
+        let patience = Instant::now() + TIMEOUT;
+        if timeout_at(deadline.min(patience), there.wait_for(|there| *there)).await.is_ok() {
+            return self.caught_up(deadline).await;
+        }
+        if Instant::now() >= patience {
+            tracing::warn!("timed out waiting for the default roles");
+            self.roles_are_there();
+        }
+        false
+    }
+
+    /// Whether the cache has what was written before the question.
+    async fn caught_up(&self, deadline: Instant) -> bool {
+        match self.reads.get(deadline).await {
+            Ok(revision) => self.cache.reached(revision, deadline.min(Instant::now() + TIMEOUT)).await,
+            Err(_) => false,
+        }
+    }
+}

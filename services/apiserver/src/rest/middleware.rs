@@ -1,0 +1,152 @@
+//! Middleware for every response: headers for browsers, and occasionally closing the connection.
+
+use actix_web::http::header::{self, HeaderName, HeaderValue};
+use actix_web::http::{Method, Version};
+use actix_web::{HttpRequest, HttpResponse};
+use regex::Regex;
+
+use super::draining::{ActiveRequest, Draining};
+use crate::config::ListenerArgs;
+use crate::contract::Request;
+
+/// What pages of other origins may do, send and see: upstream's defaults.
+const METHODS: &str = "POST, GET, OPTIONS, PUT, DELETE, PATCH";
+const SENT: &str =
+    "Content-Type, Content-Length, Accept-Encoding, X-CSRF-Token, Authorization, X-Requested-With, If-Modified-Since";
+const SEEN: &str = "Date";
+
+/// What the flags say about all answers.
+pub(crate) struct Middleware {
+    origins: Vec<Regex>,
+    /// `Strict-Transport-Security`.
+    transport: Option<HeaderValue>,
+    /// Which part of the requests ends its connection.
+    chance: f64,
+    /// Tells who comes too late, if anybody is told that.
+    leaving: Option<Draining>,
+}
+
+// === impl Around ===
+
+impl Middleware {
+    /// From the flags. `leaving` tells when nobody is let in any more.
+    pub(crate) fn new(args: &ListenerArgs, leaving: Draining) -> Self {
+        let directives = args.strict_transport_security_directives.join("; ");
+        Self {
+            origins: args.cors_allowed_origins.clone(),
+            transport: HeaderValue::from_str(&directives).ok().filter(|value| !value.is_empty()),
+            chance: args.goaway_chance,
+            leaving: args.shutdown_send_retry_after.then_some(leaving),
+        }
+    }
+
+    /// Whether clients are ever had to take another connection.
+    pub(super) fn retires(&self) -> bool {
+        self.chance > 0.0 || self.leaving.is_some()
+    }
+
+    /// Lets a request in, or says that it comes too late.
+    pub(super) fn enter(&self, http: &HttpRequest, request: &Request) -> Result<Option<ActiveRequest>, HttpResponse> {
+        if self.chance > 0.0 && rand::random::<f64>() < self.chance {
+            trireme_https::retire(http);
+        }
+        let Some(leaving) = &self.leaving else { return Ok(None) };
+        leaving.enter(request).map(Some).ok_or_else(|| {
+            trireme_https::retire(http);
+            let mut response = HttpResponse::TooManyRequests();
+            response
+                .insert_header((header::RETRY_AFTER, "5"))
+                .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));
+            if http.version() < Version::HTTP_2 {
+                response.force_close();
+            }
+            let why = "The apiserver is shutting down, please try again later.\n";
+            response.content_type("text/plain; charset=utf-8").body(why)
+        })
+    }
+
+    /// Whether a browser only asks what a page may do.
+    pub(super) fn is_preflight(&self, http: &HttpRequest) -> bool {
+        *http.method() == Method::OPTIONS && self.origin(http).is_some()
+    }
+
+    /// The headers that the answer gets besides its own.
+    pub(super) fn headers(&self, http: &HttpRequest) -> Vec<(HeaderName, HeaderValue)> {
+        let mut headers = Vec::new();
+        if let Some(directives) = &self.transport {
+            headers.push((header::STRICT_TRANSPORT_SECURITY, directives.clone()));
+        }
+        if let Some(origin) = self.origin(http) {
+            headers.extend([
+                (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone()),
+                (header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS)),
+                (header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(SENT)),
+                (header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(SEEN)),
+                (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true")),
+            ]);
+        }
+        headers
+    }
+
+    /// The origin of the page that asks, if it may.
+    fn origin<'a>(&self, http: &'a HttpRequest) -> Option<&'a HeaderValue> {
+        if self.origins.is_empty() {
+            return None;
+        }
+        let origin = http.headers().get(header::ORIGIN)?;
+        let name = origin.to_str().ok()?;
+        self.origins.iter().any(|allowed| allowed.is_match(name)).then_some(origin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::TestRequest;
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::config::Config;
+
+    fn around(flags: &[&str]) -> Middleware {
+        let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
+        Middleware::new(&config.listeners, Draining::default())
+    }
+
+    /// After upstream's `TestCORSAllowedOrigins` and `TestWithHSTS`.
+    #[test]
+    fn pages_of_some_origins_may_ask() {
+        let asks = |origin: &str| TestRequest::default().insert_header((header::ORIGIN, origin)).to_http_request();
+        let open = around(&[r"--cors-allowed-origins=//example\.com(:|$)"]);
+        for (origin, may) in [
+            ("http://example.com", true),
+            ("https://example.com:8443", true),
+            ("http://not-example.com", false),
+            ("http://example.com.evil.org", false),
+        ] {
+            let headers = open.headers(&asks(origin));
+            assert_eq!(headers.len(), if may { 5 } else { 0 }, "{origin}");
+            assert!(!may || headers[0].1 == origin);
+            assert!(around(&[]).headers(&asks(origin)).is_empty());
+        }
+        let strict = around(&["--strict-transport-security-directives=max-age=31536000,includeSubDomains,preload"]);
+        let expected = HeaderValue::from_static("max-age=31536000; includeSubDomains; preload");
+        assert_eq!(strict.headers(&asks("x")), [(header::STRICT_TRANSPORT_SECURITY, expected)]);
+    }
+
+    #[test]
+    fn connections_are_only_followed_where_they_may_be_ended() {
+        assert!(!around(&["--goaway-chance=0", "--shutdown-delay-duration=1s"]).retires());
+        assert!(around(&["--goaway-chance=0.01"]).retires() && around(&["--shutdown-send-retry-after"]).retires());
+    }
+
+    #[test]
+    fn only_pages_that_may_ask_are_told_what_they_may() {
+        let open = around(&["--cors-allowed-origins=^https://a$"]);
+        let asks = |method, origin: &str| {
+            let asked = TestRequest::default().method(method).insert_header((header::ORIGIN, origin));
+            open.is_preflight(&asked.to_http_request())
+        };
+        assert!(asks(Method::OPTIONS, "https://a"));
+        assert!(!asks(Method::OPTIONS, "https://b") && !asks(Method::GET, "https://a"));
+    }
+}

@@ -1,0 +1,59 @@
+//! `--shutdown-delay-duration`: keeps serving after a termination signal, so that load balancers can drain the server.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use trireme_service::Context;
+use trireme_service::tasks::{OnPanic, Tasks};
+
+use crate::config::Config;
+use crate::rest::Draining;
+
+/// How long tasks have to end after the server.
+const LAST_TASKS: Duration = Duration::from_secs(5);
+
+/// The surroundings of such a server. Only `/readyz` knows at once that the process is to end.
+pub(crate) struct ShutdownDelay {
+    /// What the server runs in.
+    pub(crate) service: Context,
+}
+
+// === impl Lasting ===
+
+impl ShutdownDelay {
+    /// Out of the process's own surroundings.
+    pub(crate) fn new(process: &Context, config: &Config, leaving: Draining) -> Self {
+        let shutdown = CancellationToken::new();
+        let (asked, ended) = (process.shutdown.clone(), shutdown.clone());
+        let (delay, patience) = (config.listeners.shutdown_delay_duration, config.request_timeout);
+        let refuses = config.listeners.shutdown_send_retry_after;
+        process.tasks.spawn("shutdown delay", OnPanic::Shutdown, async move {
+            let last = async {
+                asked.cancelled().await;
+                tracing::info!("delaying shutdown for {delay:?}");
+                sleep(delay).await;
+                if refuses && timeout(patience, leaving.begin()).await.is_err() {
+                    tracing::warn!("some requests did not finish in time");
+                }
+            };
+            tokio::select! {
+                () = last => {}
+                () = ended.cancelled() => {}
+            }
+            ended.cancel();
+        });
+        let tasks = Tasks::new(shutdown.clone());
+        Self { service: Context { shutdown, tasks, ..process.clone() } }
+    }
+
+    /// Ends what the server has left, once it has returned.
+    pub(crate) async fn end(self) -> anyhow::Result<()> {
+        let Context { shutdown, tasks, .. } = self.service;
+        shutdown.cancel();
+        for name in tasks.finish(LAST_TASKS).await {
+            tracing::warn!(task = name, "task did not finish in time");
+        }
+        tasks.failure().map_or(Ok(()), |failure| Err(anyhow::anyhow!(failure)))
+    }
+}
