@@ -17,7 +17,7 @@ pub(crate) const GRACE: Duration = Duration::from_secs(10);
 /// The annotation of a container with what its Pod gives it, in seconds: the kubelet's, as upstream has it.
 const OWN_GRACE: &str = "io.kubernetes.pod.terminationGracePeriod";
 /// How long the runtime may take besides to stop one Pod, and to say which there are.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a Pod that can't be removed yet is stopped and removed again, and how soon.
 const TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(200);
@@ -46,9 +46,9 @@ pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
             let running = client.clone().list_containers(running).await?.into_inner().containers;
             anyhow::Ok((client, pods.into_inner().items, running))
         };
-        let listed = tokio::time::timeout(PATIENCE, listed).await;
+        let listed = tokio::time::timeout(TIMEOUT, listed).await;
         let (client, pods, running) = listed
-            .with_context(|| format!("no response within {} s", PATIENCE.as_secs()))
+            .with_context(|| format!("no response within {} s", TIMEOUT.as_secs()))
             .flatten()
             .with_context(|| socket.display().to_string())?;
         let mut containers: HashMap<String, Vec<Container>> = HashMap::new();
@@ -87,7 +87,7 @@ async fn remove(
             tokio::time::sleep(PAUSE).await;
         }
     };
-    let limit = GRACE + PATIENCE;
+    let limit = GRACE + TIMEOUT;
     tokio::time::timeout(limit, ended)
         .await
         .with_context(|| format!("sandbox {id} did not stop in {} s", limit.as_secs()))?

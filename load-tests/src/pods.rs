@@ -13,7 +13,7 @@ use serde_json::json;
 use trireme_testkit::{Cluster, Collector, Span};
 
 /// The longest a Pod may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints medians.
 pub(crate) async fn measure(cluster: &Cluster, collector: &Collector) -> anyhow::Result<()> {
@@ -21,7 +21,7 @@ pub(crate) async fn measure(cluster: &Cluster, collector: &Collector) -> anyhow:
     let (mut whole, mut ours) = (Vec::new(), Vec::new());
     for i in 0..crate::PODS {
         let name = format!("figure-{i}");
-        let (begun, running) = tokio::time::timeout(PATIENCE, run(&pods, &name)).await.context("not in time")??;
+        let (begun, running) = tokio::time::timeout(TIMEOUT, run(&pods, &name)).await.context("not in time")??;
         pods.delete(&name, &DeleteParams::default().grace_period(0)).await?;
         let spans = trace(collector, &name).await?;
         let runtime = covered(&spans, begun, running);
@@ -62,7 +62,7 @@ fn now() -> anyhow::Result<u64> {
 
 /// The spans of the trace that created this Pod, once the kubelet's are there.
 async fn trace(collector: &Collector, name: &str) -> anyhow::Result<Vec<Span>> {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let spans = collector.spans();
         let started = |id: &str| spans.iter().any(|s| s.trace == id && s.name == "cri.StartContainer");

@@ -10,14 +10,14 @@ use trireme_testkit::{Cluster, Options};
 /// How often it is asked.
 const INTERVAL: Duration = Duration::from_millis(5);
 /// The longest that is waited.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Brings an instance up, asking all the time; prints the two times.
 pub(crate) fn measure(runtime: &tokio::runtime::Runtime) -> anyhow::Result<Cluster> {
     let cluster = Cluster::new(Options::default())?;
     let (api, node) = std::thread::scope(|scope| {
         let up = scope.spawn(|| cluster.start());
-        let asked = runtime.block_on(async { tokio::time::timeout(PATIENCE, ask(&cluster)).await });
+        let asked = runtime.block_on(async { tokio::time::timeout(TIMEOUT, ask(&cluster)).await });
         up.join().map_err(|_| anyhow::anyhow!("`trireme up` panicked"))??;
         asked.context("not ready in time")?
     })?;

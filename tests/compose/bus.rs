@@ -18,7 +18,7 @@ use testcontainers::{
 use tokio::time::{Instant, timeout};
 use trireme_bus::{Bus, BusMessage, Head, Hint, Missing, NatsOptions, Publisher, Sequence, Subscriber};
 use trireme_testkit::{
-    poll::{self, PATIENCE},
+    poll::{self, TIMEOUT},
     ports,
 };
 
@@ -86,13 +86,13 @@ impl Scene {
     async fn hears_of(&mut self, revision: i64) -> anyhow::Result<()> {
         let heard =
             async { while !matches!(self.subscriber.next().await, Hint::Head(head) if head.revision == revision) {} };
-        timeout(PATIENCE, heard).await.with_context(|| format!("no head of {revision} in time"))
+        timeout(TIMEOUT, heard).await.with_context(|| format!("no head of {revision} in time"))
     }
 
     /// Waits until the reader is told that it may have missed something.
     async fn is_interrupted(&mut self) -> anyhow::Result<()> {
         let told = async { while self.subscriber.next().await != Hint::Interrupted {} };
-        timeout(PATIENCE, told).await.context("nobody said that something is missing")
+        timeout(TIMEOUT, told).await.context("nobody said that something is missing")
     }
 }
 
@@ -143,7 +143,7 @@ async fn a_reader_that_is_too_slow_is_told() -> anyhow::Result<()> {
         revision += 4_000;
         scene.apply(revision);
         let heard = async { while !matches!(quick.next().await, Hint::Head(head) if head.revision == revision) {} };
-        timeout(PATIENCE, heard).await.context("the quick reader is held up")?;
+        timeout(TIMEOUT, heard).await.context("the quick reader is held up")?;
     }
     scene.is_interrupted().await?;
     scene.hears_of(revision).await

@@ -1,6 +1,6 @@
 //! Certificates that users ask for.
 
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 use trireme_tests::certificates::User;
 
 use crate::stack::{Stack, docker};
@@ -14,7 +14,7 @@ fn workers_sign_what_is_approved_and_nobody_else_has_the_key() -> anyhow::Result
     stack.kubectl_with("apply -f -", &jane.request("jane", "client auth").to_string())?.ok()?;
     stack.kubectl("certificate approve jane")?.ok()?;
     let folder = tempfile::tempdir()?;
-    let identity = poll::until("a certificate", PATIENCE, || {
+    let identity = poll::until("a certificate", TIMEOUT, || {
         jane.flags(&stack.kubectl("get csr jane -o json")?.json()?, folder.path())
     })?;
     let who = stack.kubectl(&format!("{identity} auth whoami -o json"))?.json()?;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Context as _;
 use serde_json::Value;
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::{
     jaeger,
@@ -35,7 +35,7 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
         what.iter().map(|what| Ok(uids(&stack.items(what)?))).collect::<anyhow::Result<Vec<_>>>()
     };
     let before = look(&stack)?;
-    let traced = poll::until("an apply in Jaeger", PATIENCE, jaeger::newest)?;
+    let traced = poll::until("an apply in Jaeger", TIMEOUT, jaeger::newest)?;
     stack.compose(&["down"])?;
     assert_eq!(stack.compose(&["ps", "--all", "--quiet"])?, "");
 

@@ -57,7 +57,7 @@ impl Registries {
         let storage = format!("--volumes-from={PUBLIC}");
         run(PRIVATE, &[&storage, "--env=REGISTRY_AUTH={htpasswd: {realm: test, path: /etc/htpasswd}}"])?;
         docker(&["tag", NGINX, "127.0.0.1:5000/nginx:1"])?;
-        poll::until("the push", poll::PATIENCE, || docker(&["push", "127.0.0.1:5000/nginx:1"]))?;
+        poll::until("the push", poll::TIMEOUT, || docker(&["push", "127.0.0.1:5000/nginx:1"]))?;
         Ok(registries)
     }
 }

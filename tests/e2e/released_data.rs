@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use trireme_testkit::netns::Namespace;
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 use trireme_testkit::{Cluster, Options};
 
 /// See `fixtures/state-4a31a68.md`.
@@ -46,5 +46,5 @@ fn read_and_write() -> anyhow::Result<()> {
 
 fn objects(cluster: &Cluster) -> anyhow::Result<Value> {
     let list = || cluster.kubectl("get configmaps,secrets,ships -n released --show-managed-fields -o json")?.json();
-    Ok(poll::until("the custom resource is served", PATIENCE, list)?["items"].take())
+    Ok(poll::until("the custom resource is served", TIMEOUT, list)?["items"].take())
 }

@@ -91,7 +91,7 @@ fn select(file: &Kubeconfig, flags: &Access) -> anyhow::Result<Selection> {
 fn in_cluster(user: Option<Section>, namespace: Option<String>) -> anyhow::Result<Selection> {
     let (host, port) = variable("KUBERNETES_SERVICE_HOST")
         .zip(variable("KUBERNETES_SERVICE_PORT"))
-        .context("no cluster is selected; set KUBECONFIG to an existing file, or use --kubeconfig or --context")?;
+        .context("no cluster is selected; set KUBECONFIG to an existing file (`trireme up` writes .trireme/kubeconfig), or use --kubeconfig or --context")?;
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     let directory = Path::new(SERVICE_ACCOUNT);
     let cluster = json!({"server": format!("https://{host}:{port}"), "certificate-authority": "ca.crt"});

@@ -27,7 +27,7 @@ pub(crate) use self::options::Access;
 pub(crate) use self::resources::{Resource, Resources, escape};
 
 /// What one request may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A way to the API server.
 pub(crate) struct Api {
@@ -127,9 +127,9 @@ impl Api {
             let body = body.collect().await.map_err(|e| faults::judge(&e))?.to_bytes();
             Ok((head.status.as_u16(), head.headers, body.to_vec()))
         };
-        match tokio::time::timeout(PATIENCE, exchange).await {
+        match tokio::time::timeout(TIMEOUT, exchange).await {
             Ok(answered) => answered,
-            Err(_) => Err(Outcome::Silence(format!("no response within {} s", PATIENCE.as_secs()))),
+            Err(_) => Err(Outcome::Silence(format!("no response within {} s", TIMEOUT.as_secs()))),
         }
     }
 }

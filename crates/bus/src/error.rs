@@ -1,4 +1,4 @@
-//! What can go wrong with the bus.
+//! Errors of the bus.
 
 /// An error of the bus. An unreachable server is none: the bus is then silent, and comes back by itself.
 #[derive(Debug, thiserror::Error)]

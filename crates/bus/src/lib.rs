@@ -1,19 +1,19 @@
-//! The watch event bus: what the store's leader applied, told to the API servers as it happens.
+//! The watch event bus, on which the store's leader publishes applied revisions to the API servers.
 //!
-//! The bus is a hint and the store is the truth: a message may be lost, late, doubled or out of order, and the reader of
-//! the bus notices. So nothing here waits, retries or keeps anything for the sake of a message.
+//! The store is the source of truth. Messages may be lost, delayed, duplicated or reordered, and subscribers detect that,
+//! so nothing here blocks, retries or buffers for a message.
 //!
-//! - [`Bus`] is the transport: core NATS on the subject `watch.<cluster id>`, or a channel inside one process.
-//! - [`Publisher`] belongs to a store member. It takes a [`BusMessage`] per revision into a bounded queue, which drops
-//!   when it is full, and publishes the head every 250 ms while the member says that it leads.
-//! - [`Subscriber`] belongs to an API server and yields [`Hint`]s.
-//! - [`sequence::Sequence`] is the pure judge of what arrives: deliver, drop, or read the gap from the store.
+//! - [`Bus`] is the transport: core NATS on the subject `watch.<cluster id>`, or an in-process channel.
+//! - A store member's [`Publisher`] takes one [`BusMessage`] per revision into a bounded queue, which drops when full.
+//!   While the member leads, it also publishes the latest revision every 250 ms.
+//! - An API server's [`Subscriber`] yields [`Hint`]s.
+//! - [`sequence::Sequence`] decides whether to deliver a message, drop it, or read a gap from the store.
 //!
 //! Invariants:
-//! - [`Publisher::publish`] returns at once whatever the state of the network.
-//! - A message above [`LARGEST`] travels without its events.
-//! - The bus is trusted as far as its transport is: who can publish on it can put events into API servers' caches, so a
-//!   NATS server that others can reach needs credentials.
+//! - [`Publisher::publish`] never blocks.
+//! - A message larger than [`LARGEST`] is sent without its events.
+//! - Anyone who can publish on the bus can inject events into the API servers' caches, so a NATS server that others can
+//!   reach needs credentials.
 
 mod address;
 mod args;

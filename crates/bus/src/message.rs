@@ -1,4 +1,4 @@
-//! What travels on the bus, and how it is written.
+//! The bus's messages and their encoding.
 
 use async_nats::HeaderMap;
 use bytes::Bytes;

@@ -1,9 +1,8 @@
-//! The judge of what arrives over the bus: pure, without clock or network.
+//! Restores the order of the bus's messages. No I/O and no clock.
 //!
-//! A reader joins at the revision it listed the store at, and from then on hands every message and head here, tells what
-//! it read from the store itself ([`Sequence::advance`]) and what a read index answered ([`Sequence::expect`]). It is told
-//! what to deliver, what to drop and what to read from the store, so that every revision is delivered once and in order
-//! whatever the bus does.
+//! A subscriber starts at the revision of its list. It passes in every message, the revisions that it read from the store
+//! ([`Sequence::advance`]) and the results of read indexes ([`Sequence::expect`]). The verdicts ensure that every revision
+//! is delivered once and in order.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The client: one identity, one way to an API server, cheap to clone.
+//! The client: one identity and one connection to an API server. It is cheap to clone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The seam of time. Everything here that waits or stamps asks a [`Clock`]; in a test tokio's time is paused and the
-//! wall clock follows it, so hours pass in milliseconds and nothing depends on the machine's speed.
+//! The source of time. In tests, tokio's time is paused and the wall clock follows it, so hours pass in milliseconds
+//! regardless of the machine's speed.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! How a component finds its API server and who it is there: kubeconfig, service account, flags.
+//! Locates the API server and the credentials, from a kubeconfig, a service account or flags.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
-//! What a write carries although no reconciler passes it: who reconciles which key under which claim. It travels
-//! task-locally, so it holds for everything a reconciler awaits in its own task (use `join_all`, not `spawn`).
+//! The reconciler, key and shard lease that a write carries implicitly. They are task-local, so they apply to everything
+//! that a reconciler awaits in its own task: use `join_all`, not `spawn`.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Delegated authentication and authorization: the API server says who calls a component's own port, and what he may.
+//! Delegated authentication and authorization: the API server reviews the callers of a component's own port.
 
 use std::path::Path;
 use std::sync::Arc;

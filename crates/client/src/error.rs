@@ -1,4 +1,4 @@
-//! What can go wrong between a component and the API server.
+//! Errors of API calls.
 
 use std::sync::Arc;
 

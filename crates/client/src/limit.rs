@@ -1,4 +1,4 @@
-//! `--kube-api-qps` and `--kube-api-burst`: a bucket of tokens.
+//! `--kube-api-qps` and `--kube-api-burst`: a token bucket.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the client can carry: typed objects of k8s-openapi, and objects of any kind.
+//! The traits of API objects: k8s-openapi's typed ones, and dynamic ones.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};

@@ -1,4 +1,4 @@
-//! Where a pod may be, asked of typed objects: the rules themselves are [`trireme_machinery::placement`]'s.
+//! Adapts the rules of [`trireme_machinery::placement`] to typed objects.
 
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, NodeSelectorTerm, Taint, Toleration};
 use trireme_machinery::placement::{self, Expression, NodeTerm};

@@ -1,8 +1,7 @@
-//! The queue between what happens and who reacts. It is a mailbox: whoever has a handle may put keys in.
+//! The work queue.
 //!
-//! Invariants: a key waits at most once however often it was added, its causes are merged; a key that is being worked on
-//! is not given out again before [`WorkQueue::done`]; a key that failed comes back after 5 ms, doubled each time up to
-//! 1000 s, until [`WorkQueue::forget`].
+//! Invariants: a key is queued at most once, with its causes merged; a key in progress is not handed out again before
+//! [`WorkQueue::done`]; a failed key is retried after 5 ms, doubling up to 1000 s, until [`WorkQueue::forget`].
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::Hash;

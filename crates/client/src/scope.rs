@@ -1,4 +1,4 @@
-//! Which shards an informer or a controller is about: those of a claim as they come and go, or all there is.
+//! The shards that an informer or a controller covers: those of a lease, or all.
 
 use std::sync::Arc;
 

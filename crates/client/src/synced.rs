@@ -1,9 +1,8 @@
-//! How far a component is, for those who ask why something does not work yet.
+//! Reports a component's progress, for `trireme why`.
 //!
-//! A proxy and a DNS server have no status of an object to write. So each says in a Lease of its own up to which revision
-//! everything is in effect (its rules are programmed, its answers given). The Lease is renewed all the time, also when
-//! nothing changed or nothing can be put into effect: one that is not renewed belongs to a component that does not run, one
-//! whose revision stays behind to one that is stuck.
+//! A proxy or DNS server has no object status to write, so it records in its own Lease the revision up to which its rules
+//! or records are in effect. It renews the Lease even when idle or failing. An expired Lease therefore means that the
+//! component is not running, and a lagging revision that it is stuck.
 
 use std::collections::BTreeMap;
 use std::future::Future;

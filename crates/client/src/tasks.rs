@@ -1,7 +1,4 @@
-//! The tasks a component's client parts run in, and their end.
-//!
-//! They are tasks of the service: it supervises them, knows their names, and fails if one of them panics, because none of
-//! these can be done without.
+//! Runs the client's background tasks under the service's supervision. A panic in one of them stops the service.
 
 use std::borrow::Cow;
 use std::future::Future;

@@ -1,4 +1,4 @@
-//! The bearer token of calls.
+//! The bearer token of requests.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

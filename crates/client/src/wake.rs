@@ -1,4 +1,4 @@
-//! Why a key woke, and whose child the reaction is.
+//! Why a key was queued, and which span is the parent of its reconciliation.
 
 use std::collections::VecDeque;
 use std::time::Duration;

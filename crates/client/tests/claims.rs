@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use trireme_client::claims::Settings;
 use trireme_client::{PostParams, ShardLease, Tasks, context};
 use trireme_machinery::shard::{Range, SELECTOR};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::fake::{Ask, revision_of};
 use crate::{Door, Stage, connect, over_both_doors};
@@ -65,7 +65,7 @@ async fn one_of_two_holds_and_gives_back(stage: Stage) {
     assert_eq!(first.holdings().epoch(0), Some(epoch), "a renewing holder keeps it");
     assert!(second.holdings().epoch(0).is_none());
     first_tasks.shutdown().await;
-    timeout(PATIENCE, second.entered("")).await.unwrap();
+    timeout(TIMEOUT, second.entered("")).await.unwrap();
     // It was never taken, and what was given back is free at once: nobody's silence was waited for.
     let mut holders: Vec<String> = history(&stage, CLAIM).into_iter().map(|(holder, _)| holder).collect();
     holders.dedup();
@@ -98,7 +98,7 @@ async fn replaced_after(stage: Stage, duration: Duration) {
     dead.shutdown_background();
     let started = Instant::now();
     let second = ShardLease::start(&stage.client, settings(), &stage.tasks);
-    let new = timeout(PATIENCE, second.entered("")).await.unwrap().epoch();
+    let new = timeout(TIMEOUT, second.entered("")).await.unwrap().epoch();
     assert!(new > old);
     assert!(started.elapsed() >= duration, "taken over too early: {:?}", started.elapsed());
 }
@@ -133,9 +133,9 @@ async fn a_lost_holder_cannot_write(stage: Stage) {
     let refused = context::fenced(fence.clone(), maps.create(&PostParams::default(), &other)).await.unwrap_err();
     assert!(refused.is_claim_lost() && !refused.is_outcome_unknown());
     claim.doubt();
-    timeout(PATIENCE, hold.lost()).await.unwrap();
+    timeout(TIMEOUT, hold.lost()).await.unwrap();
     // The other has no Lease: it is taken back, in a later epoch.
-    let again = timeout(PATIENCE, claim.entered("")).await.unwrap();
+    let again = timeout(TIMEOUT, claim.entered("")).await.unwrap();
     assert!(again.epoch() > fence.epoch);
 }
 
@@ -153,7 +153,7 @@ async fn shards_are_shared(stage: Stage) {
     let first = ShardLease::start(&stage.client, sharded(), &stage.tasks);
     if stage.door == Door::Rest {
         // A foreign server knows no fences: one leads, over everything.
-        timeout(PATIENCE, first.entered("")).await.unwrap();
+        timeout(TIMEOUT, first.entered("")).await.unwrap();
         assert_eq!((first.holdings().shards(), held(&first)), (1, vec![0]));
         return;
     }
@@ -177,7 +177,7 @@ async fn shards_are_shared(stage: Stage) {
 
 async fn who_has_what_is_told(stage: Stage) {
     let claim = ShardLease::start(&stage.client, sharded(), &stage.tasks);
-    timeout(PATIENCE, claim.entered("team-a")).await.unwrap();
+    timeout(TIMEOUT, claim.entered("team-a")).await.unwrap();
     let shown = || {
         let overview = serde_json::to_value(claim.overview()).unwrap();
         let shards = overview["shards"].as_array().unwrap().clone();
@@ -191,7 +191,7 @@ async fn who_has_what_is_told(stage: Stage) {
 async fn an_election_before_leaves_the_shards_free(stage: Stage) {
     let (tasks, foreign) = (Tasks::new(CancellationToken::new()), connect(Door::Rest, &stage.fake).await);
     let before = ShardLease::start(&foreign, sharded(), &tasks);
-    timeout(PATIENCE, before.entered("")).await.unwrap();
+    timeout(TIMEOUT, before.entered("")).await.unwrap();
     tasks.shutdown().await;
     // Its Lease has the name of the group's, and stays.
     let after = ShardLease::start(&stage.client, sharded(), &stage.tasks);
@@ -320,11 +320,11 @@ async fn what_was_changed_by_hand_is_written_anew(stage: Stage) {
 async fn a_single_claim_that_was_changed_by_hand_is_taken_again(stage: Stage) {
     let claim = ShardLease::start(&stage.client, settings(), &stage.tasks);
     for changed in [role("x"), group("x")] {
-        let before = timeout(PATIENCE, claim.entered("")).await.unwrap();
+        let before = timeout(TIMEOUT, claim.entered("")).await.unwrap();
         change(&stage, CLAIM, &changed);
         if stage.door == Door::Grpc {
-            timeout(PATIENCE, before.lost()).await.unwrap();
-            assert!(timeout(PATIENCE, claim.entered("")).await.unwrap().epoch() > before.epoch());
+            timeout(TIMEOUT, before.lost()).await.unwrap();
+            assert!(timeout(TIMEOUT, claim.entered("")).await.unwrap().epoch() > before.epoch());
         }
     }
 }
@@ -351,12 +351,12 @@ async fn a_dead_worker_is_found_out_whoever_its_lease_names(stage: Stage) {
 async fn an_election_waits_for_those_that_claim_with_fences() {
     let stage = Stage::new(Door::Rest).await;
     let elected = ShardLease::start(&stage.client, sharded(), &stage.tasks);
-    let hold = timeout(PATIENCE, elected.entered("")).await.unwrap();
+    let hold = timeout(TIMEOUT, elected.entered("")).await.unwrap();
     let tasks = Tasks::new(CancellationToken::new());
     let fenced = ShardLease::start(&connect(Door::Grpc, &stage.fake).await, sharded(), &tasks);
-    timeout(PATIENCE, hold.lost()).await.unwrap();
+    timeout(TIMEOUT, hold.lost()).await.unwrap();
     poll::holds("the other has all shards", || held(&fenced).len() == SHARDS as usize).await.unwrap();
     assert!(held(&elected).is_empty());
     tasks.shutdown().await;
-    timeout(PATIENCE, elected.entered("")).await.unwrap();
+    timeout(TIMEOUT, elected.entered("")).await.unwrap();
 }

@@ -6,7 +6,7 @@ use std::pin::pin;
 use k8s_openapi::api::core::v1::ConfigMap;
 use tokio::time::timeout;
 use trireme_client::{Change, Informer, Object, ObjectKey, Subscription};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::{Door, Stage, over_both_doors};
 
@@ -136,7 +136,7 @@ async fn answers_when_it_has_seen_a_revision(stage: Stage) {
     informer.synced().await;
     // A revision of another resource: only asking (or listing) tells that it was passed.
     stage.fake.put("secrets", "default", "s", "1");
-    timeout(PATIENCE, informer.reached(stage.fake.revision())).await.unwrap();
+    timeout(TIMEOUT, informer.reached(stage.fake.revision())).await.unwrap();
     // And one that does not exist yet is waited for, though the server says how far it is.
     let ahead = stage.fake.revision() + 1;
     let mut waiting = pin!(informer.reached(ahead));
@@ -146,7 +146,7 @@ async fn answers_when_it_has_seen_a_revision(stage: Stage) {
     }
     assert!(futures::poll!(&mut waiting).is_pending());
     stage.fake.put("configmaps", "default", "a", "1");
-    timeout(PATIENCE, waiting).await.unwrap();
+    timeout(TIMEOUT, waiting).await.unwrap();
 }
 
 async fn refreshes_up_to_now(stage: Stage) {
@@ -169,7 +169,7 @@ async fn refreshes_up_to_now(stage: Stage) {
         // The stream that was asked breaks: the question is asked again.
         stage.fake.cut();
         stage.fake.release();
-        timeout(PATIENCE, waiting).await.unwrap();
+        timeout(TIMEOUT, waiting).await.unwrap();
         assert_eq!(text(&informer.store().find("default", "a").unwrap()), "late");
     }
 }

@@ -15,7 +15,7 @@ use trireme_client::{
     Action, Change, Controller, Error, Informer, Object, ObjectKey, PostParams, ReconcileError, Reconciler, ShardLease,
     Store,
 };
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::{Door, Stage, over_both_doors};
 
@@ -81,8 +81,8 @@ async fn has_the_objects_of_its_shards_alone(stage: Stage) {
     let informer = Informer::<ConfigMap>::builder(&stage.client).within(&held.claim).start(&stage.tasks);
     let store = informer.store();
     // Nobody has to wait for an informer that follows nothing.
-    timeout(PATIENCE, informer.refresh()).await.unwrap();
-    timeout(PATIENCE, informer.reached(stage.fake.revision())).await.unwrap();
+    timeout(TIMEOUT, informer.refresh()).await.unwrap();
+    timeout(TIMEOUT, informer.reached(stage.fake.revision())).await.unwrap();
     assert_eq!((stage.fake.lists(), store.len()), (0, 0), "nothing is asked for");
     held.set(1, Some(stage.fake.revision()));
     held.set(3, Some(stage.fake.revision()));
@@ -91,11 +91,11 @@ async fn has_the_objects_of_its_shards_alone(stage: Stage) {
     poll::holds("both shards", || names(&store) == expected(&[1, 3])).await.unwrap();
     stage.fake.put("configmaps", &place(0, 0), "b", "1");
     stage.fake.put("configmaps", &place(3, 0), "b", "1");
-    timeout(PATIENCE, informer.reached(stage.fake.revision())).await.unwrap();
+    timeout(TIMEOUT, informer.reached(stage.fake.revision())).await.unwrap();
     assert_eq!(store.len(), 3);
     held.set(3, None);
     poll::holds("what is left", || names(&store) == expected(&[1])).await.unwrap();
-    timeout(PATIENCE, informer.refresh()).await.unwrap();
+    timeout(TIMEOUT, informer.refresh()).await.unwrap();
     assert_eq!(names(&store), expected(&[1]));
     held.set(1, None);
     poll::holds("nothing", || store.is_empty()).await.unwrap();
@@ -145,7 +145,7 @@ async fn a_shard_is_listed_while_the_others_go_on(stage: Stage) {
     assert_eq!(store.len(), 1);
     stage.fake.hold_lists(false);
     poll::holds("all of it", || store.find(&new, "late").is_some()).await.unwrap();
-    timeout(PATIENCE, informer.refresh()).await.unwrap();
+    timeout(TIMEOUT, informer.refresh()).await.unwrap();
     assert!(store.find(&new, "goes").is_none() && store.len() == 5);
     assert_eq!(text(&store.find(&new, "changes").unwrap()), "2");
     let mut told = Vec::new();
@@ -178,7 +178,7 @@ async fn a_shard_comes_while_the_watch_is_behind_or_gone(stage: Stage) {
         assert!(futures::poll!(&mut late).is_pending(), "the old one is behind");
     }
     stage.fake.release();
-    timeout(PATIENCE, late).await.unwrap();
+    timeout(TIMEOUT, late).await.unwrap();
     assert!(store.find(&old, "a").is_some() && store.len() == 2);
     while let Ok(event) = events.try_recv() {
         assert_eq!(event.change.object().key().name, "a", "what was gone when the shard was listed is never told of");

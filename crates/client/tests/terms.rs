@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use trireme_client::claims::Settings;
 use trireme_client::{Action, Controller, Informer, Object, ObjectKey, ReconcileError, Reconciler, ShardLease, Tasks};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::{Stage, over_both_doors};
 
@@ -47,8 +47,8 @@ async fn what_was_being_worked_on_is_worked_on_in_the_next_term(stage: Stage) {
     let before = claim.entered("").await;
     stage.fake.seize(CLAIM);
     claim.doubt();
-    timeout(PATIENCE, before.lost()).await.unwrap();
-    let again = timeout(PATIENCE, claim.entered("")).await.unwrap().epoch();
+    timeout(TIMEOUT, before.lost()).await.unwrap();
+    let again = timeout(TIMEOUT, claim.entered("")).await.unwrap().epoch();
     assert!(again > before.epoch());
     poll::holds("a round in the next term", || stuck.rounds.load(Ordering::SeqCst) > 1).await.unwrap();
 }
@@ -61,7 +61,7 @@ async fn a_controller_that_went_deaf_fails_the_service(stage: Stage) {
     let keys = |_: &ConfigMap| -> Vec<ObjectKey> { panic!("no key") };
     let controller = Controller::new("deaf").watch(&maps, keys);
     Tasks::from(service.clone()).spawn("deaf", controller.run(1, Arc::new(Stuck::default())));
-    timeout(PATIENCE, service.shutdown().cancelled()).await.unwrap();
+    timeout(TIMEOUT, service.shutdown().cancelled()).await.unwrap();
     assert_eq!(service.failure().as_deref(), Some("task deaf panicked: no key"));
 }
 

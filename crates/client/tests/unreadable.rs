@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::json;
 use tokio::time::timeout;
 use trireme_client::{Change, Informer};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::fake::{Ask, Fake};
 use crate::{Stage, over_both_doors};
@@ -28,8 +28,8 @@ async fn a_list_goes_on_without_them(stage: Stage) {
     write(&stage.fake, "create", "bad");
     stage.fake.put("configmaps", "default", "good", "1");
     let informer = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
-    timeout(PATIENCE, informer.synced()).await.unwrap();
-    assert_eq!(timeout(PATIENCE, informer.refresh()).await.unwrap(), stage.fake.revision());
+    timeout(TIMEOUT, informer.synced()).await.unwrap();
+    assert_eq!(timeout(TIMEOUT, informer.refresh()).await.unwrap(), stage.fake.revision());
     let store = informer.store();
     assert!(store.find("default", "good").is_some() && store.len() == 1);
 }
@@ -42,7 +42,7 @@ async fn a_watch_goes_on_past_them(stage: Stage) {
     let store = informer.store();
     write(&stage.fake, "update", "a");
     stage.fake.put("configmaps", "default", "b", "1");
-    timeout(PATIENCE, informer.reached(stage.fake.revision())).await.unwrap();
+    timeout(TIMEOUT, informer.reached(stage.fake.revision())).await.unwrap();
     // What could be read of it last stays, also when everything is listed again.
     assert!(store.find("default", "a").is_some() && store.find("default", "b").is_some());
     stage.fake.compact();

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::json;
 use tokio::time::timeout;
 use trireme_client::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
-use trireme_testkit::poll::PATIENCE;
+use trireme_testkit::poll::TIMEOUT;
 
 use crate::{Stage, over_both_doors};
 
@@ -87,6 +87,6 @@ async fn an_answer_that_got_lost_makes_nothing_twice(stage: Stage) {
 async fn a_creation_that_always_fails_ends(stage: Stage) {
     let maps = stage.client.namespaced::<ConfigMap>("default");
     stage.fake.fail("chosen-");
-    let made = timeout(PATIENCE, maps.create_certainly(&map("chosen-x7k2p"))).await.unwrap();
+    let made = timeout(TIMEOUT, maps.create_certainly(&map("chosen-x7k2p"))).await.unwrap();
     assert_eq!(made.unwrap_err().code(), Some(500));
 }

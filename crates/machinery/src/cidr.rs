@@ -1,4 +1,4 @@
-//! Ranges of IP addresses: an address, and how many of its leading bits all of the range share.
+//! IP address ranges in CIDR notation.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,4 @@
-//! `status.conditions`: what is true of an object, and since when.
+//! Reads and sets `status.conditions`.
 
 use serde_json::{Value, json};
 

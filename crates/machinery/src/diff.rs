@@ -1,7 +1,7 @@
-//! How two texts differ, line by line, in the form of `diff -u`.
+//! Unified diffs.
 //!
-//! Which lines belong together is chosen as Python's `difflib` and its port to Go do, because clients of Kubernetes see what that says:
-//! the longest run of lines that both texts have, then the same on both sides of it.
+//! Lines are matched as by Python's `difflib` and its Go port, whose output Kubernetes' clients see: the longest common run
+//! first, and then recursively on both sides of it.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -1,5 +1,4 @@
-//! What can be wrong with text that this crate reads. Errors of fields are in [`crate::field`], answers in
-//! [`crate::status`].
+//! Parse errors. Validation errors are in [`crate::field`], and API errors in [`crate::status`].
 
 /// What can be wrong with text that this crate reads; each message is what Kubernetes says about it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

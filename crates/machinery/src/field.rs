@@ -1,7 +1,6 @@
-//! Errors of fields: what is wrong, where, and the value that is wrong, in Kubernetes' words.
+//! Validation errors, with Kubernetes' types and messages.
 //!
-//! A validation makes each error in one place with one of the constructors here and collects them in an
-//! [`ErrorList`]; [`crate::status::Status::invalid`] makes the answer of them.
+//! Validators collect them in an [`ErrorList`], which [`crate::status::Status::invalid`] turns into a response.
 
 use std::collections::HashSet;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Values that are a number or a text: ports by number or name, counts absolute or in percent.
+//! `IntOrString`: a port by number or name, or a count that may be a percentage.
 
 use std::fmt;
 

@@ -1,20 +1,20 @@
-//! The object model of Kubernetes, pure: metadata, names, selectors, quantities, patches, schemas, Status.
+//! The Kubernetes object model: metadata, names, selectors, quantities, patches, schemas and Status.
 //!
-//! Objects travel as [`serde_json::Value`]; nothing here does any I/O, keeps any state or knows any kind. What is
-//! true of every object is here; what is true of one kind is in `trireme-kinds`.
+//! Objects are [`serde_json::Value`]s. The crate has no I/O and no state, and knows no particular kind; those are in
+//! `trireme-kinds`.
 //!
-//! - [`gvk`], [`meta`], [`conditions`], [`tree`]: what an object is, its metadata, and what is true of it.
-//! - [`names`], [`labels`], [`fields`], [`quantity`], [`int_or_string`], [`time`], [`duration`], [`cidr`], [`cron`]: small
-//!   languages inside objects.
-//! - [`schema`]: what the fields of a kind are, and what follows from that alone.
-//! - [`codec`], [`patch`]: bodies that come in, whole or as a change; [`ownership`]: who owns which field (server-side apply).
-//! - [`pem`]: certificates and keys as text.
-//! - [`shard`]: which slice of the keys an object is in.
-//! - [`placement`], [`resources`]: on which nodes a pod may be, and how much of them it takes.
-//! - [`path`], [`field`], [`status`]: what is wrong, where, and how it is said; [`diff`]: what became of a text.
+//! - [`gvk`], [`meta`], [`conditions`], [`tree`]: an object's type, metadata, conditions and fields.
+//! - [`names`], [`labels`], [`fields`], [`quantity`], [`int_or_string`], [`time`], [`duration`], [`cidr`], [`cron`]: value
+//!   formats.
+//! - [`schema`]: the fields of a kind, with decoding and defaulting.
+//! - [`codec`], [`patch`], [`ownership`]: encodings, patches and server-side apply.
+//! - [`pem`]: certificates and keys.
+//! - [`shard`]: the shard of an object.
+//! - [`placement`], [`resources`]: the nodes that a Pod may run on, and its resource requests.
+//! - [`path`], [`field`], [`status`], [`diff`]: errors and their messages.
 //!
-//! Invariants: a message that a client can see is Kubernetes' own, letter by letter ([`go`] prints values as Go
-//! does); no input, however broken, makes this crate panic.
+//! Invariants: every message that a client can see is identical to Kubernetes' ([`go`] formats values as Go does); no input
+//! causes a panic.
 
 pub mod cidr;
 pub mod codec;

@@ -1,6 +1,6 @@
-//! Object metadata, read and written in place.
+//! Reads and writes object metadata in place.
 //!
-//! Readers take what is missing for empty; writers remove a field rather than leave it empty, as Kubernetes' JSON does.
+//! Readers treat a missing field as empty, and writers remove an empty one, as Kubernetes' JSON does.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};

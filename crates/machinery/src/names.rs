@@ -1,6 +1,6 @@
-//! What a name may be, and names that are generated.
+//! Validates and generates names.
 //!
-//! A check returns what is wrong, in upstream's words; an empty list means that the name is fine.
+//! A validator returns upstream's error messages, or an empty list for a valid name.
 
 use rand::Rng;
 

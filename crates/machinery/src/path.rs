@@ -1,4 +1,4 @@
-//! Paths to fields, as they stand in validation errors: `spec.containers[0].env[FOO]`.
+//! Field paths as they appear in validation errors: `spec.containers[0].env[FOO]`.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! PEM (RFC 7468), read as Go reads it: what is no whole block is passed over.
+//! Parses PEM (RFC 7468) as Go does, skipping anything that is not a complete block.
 
 use base64::Engine as _;
 use base64::alphabet;

@@ -1,7 +1,6 @@
-//! On which nodes a pod may be: what tolerates a taint, what a node selector means.
+//! Matches tolerations against taints, and node selectors against nodes.
 //!
-//! Whoever makes pods for nodes and whoever places them must agree on this to the letter, or pods are made that never
-//! start.
+//! The DaemonSet controller, the scheduler and the kubelet must agree exactly, or Pods are created that never start.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,4 @@
-//! Amounts of resources: of a container, of a Pod, of a namespace.
-//!
-//! Whoever admits, places or explains a Pod must agree on what it asks for.
+//! Resource lists, and a Pod's effective requests and limits, on which admission, the scheduler and `why` must agree.
 
 use std::collections::BTreeMap;
 

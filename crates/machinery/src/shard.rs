@@ -1,9 +1,7 @@
-//! Shards: where a key is. One function, which the workers that claim shards and the API server that checks their
-//! writes share.
+//! Maps an object to its shard. The workers and the API server, which fences their writes, share this function.
 //!
-//! A shard is a range of hashes. What is hashed is the namespace, so that an owner and what it owns are never parted; of a
-//! cluster-scoped object its uid, of a Namespace its own name. Which shards a client wants to see it says with a
-//! [`Selector`].
+//! A shard is a range of hashes. A namespaced object hashes by its namespace, which keeps owners and dependents together; a
+//! Namespace by its name; and any other cluster-scoped object by its UID. Clients select shards with a [`Selector`].
 
 mod selector;
 

@@ -1,4 +1,4 @@
-//! Reading and writing objects by path, where no typed view is at hand.
+//! Reads and writes untyped objects by path.
 
 use serde_json::{Map, Value};
 

@@ -1,15 +1,14 @@
 //! Supervised actors.
 //!
-//! An actix actor whose handler panics is gone, and its address with it. Here an actor is made by a factory and reached
-//! through an [`Address`] that stays: after a panic the actor is made again, at once the first time, later after ever
-//! longer pauses. The message whose handler panicked, and those that waited in the mailbox, are lost, and their senders
-//! are told so ([`ActorError::Restarted`]); all later ones reach the new actor.
+//! A plain actix actor and its address are lost when a handler panics. Here a factory recreates the actor, immediately the
+//! first time and then with backoff, behind a stable [`Address`]. The message that caused the panic and those in the
+//! mailbox fail with [`ActorError::Restarted`], and later ones reach the new actor.
 //!
-//! Mailboxes are bounded here too, by the number of messages that are not answered yet: actix's own bound grants every
-//! clone of an address one more place, and a sender that finds it full is never woken.
+//! Mailboxes are bounded by the number of unanswered messages. actix's own bound grants an extra slot to every clone of an
+//! address, and never wakes a sender that found it full.
 //!
-//! Actors run on a few threads of their own, each with a tokio runtime, so one can be started from anywhere. An actor
-//! must not block its thread; it spawns what takes long.
+//! Actors run on dedicated threads, each with a tokio runtime, so they can be started from anywhere. An actor must not
+//! block its thread.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Flags: the shared ones, a configuration file of flags, and the forms of values that upstream's flags take.
+//! The flags that all services share, flag files, and parsers for upstream's value formats.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

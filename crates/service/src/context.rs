@@ -1,4 +1,4 @@
-//! What a service is given by its harness.
+//! The handles that the harness passes to a service.
 
 use std::net::SocketAddr;
 

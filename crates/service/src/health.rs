@@ -1,4 +1,4 @@
-//! Named health checks, answered the way Kubernetes' components print them.
+//! Named health checks, with the output format of Kubernetes' components.
 
 use std::collections::BTreeSet;
 use std::future::Future;

@@ -1,4 +1,4 @@
-//! Kubeconfigs: where servers are, and who somebody is there.
+//! Parses kubeconfig files.
 
 use std::path::Path;
 

@@ -1,21 +1,20 @@
 //! The harness that every service runs in.
 //!
 //! - [`parse`] reads flags and an optional configuration file; [`CommonArgs`] are the flags that all services share.
-//! - [`run_main`] makes the process: a tokio runtime with a thread for each core under an actix system, TLS provider, telemetry,
-//!   signals, and an orderly end with a deadline. A service gets a [`Context`].
-//! - [`tasks::Tasks`] runs named background tasks and says what a panic in one of them means.
-//! - [`actor`] runs supervised actors: a panic in a handler costs the message, not the actor.
-//! - [`health::Health`] holds named checks; [`pages`] serves them with metrics and recent spans.
-//! - [`ServingArgs`] are the flags of a service that serves nothing but its pages.
-//! - [`access`] asks the API server who calls and what he may.
-//! - [`tls`] reads certificates, watches their files, and says who a peer is.
-//! - [`kubeconfig`] reads the files that say where servers are, and who we are there.
+//! - [`run_main`] sets up the runtime, TLS, telemetry, signal handling and graceful shutdown, and passes a [`Context`].
+//! - [`tasks::Tasks`] runs named background tasks, each with a panic policy.
+//! - [`actor`] runs supervised actors.
+//! - [`health::Health`] holds named checks, which [`pages`] serves along with metrics and recent spans.
+//! - [`ServingArgs`] are the flags of a service that serves only those endpoints.
+//! - [`access`] delegates authentication and authorization to the API server.
+//! - [`tls`] loads and reloads certificates, and identifies peers.
+//! - [`kubeconfig`] parses kubeconfig files.
 //!
 //! Invariants:
-//! - A process ends by returning from `main`, never by exiting: spans are sent and files are closed first.
-//! - An actor's address is valid for as long as anyone holds it, through any number of panics.
-//! - Every thread has the stack that the deepest object needs.
-//! - Every queue made here is bounded.
+//! - A process exits by returning from `main`, after spans are flushed and files closed.
+//! - An actor's address stays valid through any number of panics.
+//! - Every thread's stack is large enough for the deepest object.
+//! - Every queue is bounded.
 
 pub mod access;
 pub mod actor;

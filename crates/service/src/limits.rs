@@ -1,4 +1,4 @@
-//! What a service may take of the machine.
+//! A service's resource limits.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 

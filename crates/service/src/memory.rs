@@ -1,8 +1,7 @@
-//! The allocator of every service.
+//! The global allocator of every service.
 //!
-//! It stands here, not in each `main`, so that all services spend alike. mimalloc gives back what is freed, where glibc
-//! keeps the most that each thread ever needed. It asks for no huge pages (`no_thp`): with them an idle service held
-//! 10 MB for 2 MB of objects.
+//! mimalloc returns freed memory, whereas glibc keeps each thread's peak. Huge pages are disabled (`no_thp`), because with
+//! them an idle service used 10 MB for 2 MB of objects.
 
 /// What `Box`, `Vec` and all others allocate with.
 #[global_allocator]

@@ -1,4 +1,4 @@
-//! Tasks of which only so many run at a time, and the newest always.
+//! A bounded set of tasks that makes room for the newest.
 
 use std::collections::VecDeque;
 use std::future::Future;

@@ -1,6 +1,6 @@
-//! The pages that operators and machines read: health, metrics, recent spans; and a small server for them.
+//! The health, metrics and span endpoints, and a small server for them.
 //!
-//! A service with an HTTP server of its own mounts [`answer`] there; the others let [`serve`] listen.
+//! A service with its own HTTP server mounts [`answer`]; the others call [`serve`].
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -33,7 +33,7 @@ const CONNECTIONS: usize = 256;
 /// How many clients read metrics and spans at a time, which are large. Who asks for health needs no such slot.
 const READERS: usize = 64;
 /// How long a client may take for its TLS handshake and the head of its request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may take for its request and the whole answer.
 const LIFE: Duration = Duration::from_secs(30);
 /// Where pages are that name objects.
@@ -179,7 +179,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, mut v
             visit.known = stream.local_addr().is_ok_and(|local| of_this_machine(peer.ip(), local.ip()));
             return http(stream, visit).await;
         };
-        let stream = tokio::time::timeout(PATIENCE, TlsAcceptor::from(config).accept(stream))
+        let stream = tokio::time::timeout(TIMEOUT, TlsAcceptor::from(config).accept(stream))
             .await
             .map_err(|_| "TLS handshake timed out".to_owned())?
             .map_err(|error| error.to_string())?;
@@ -210,7 +210,7 @@ where
     let served = hyper::server::conn::http1::Builder::new()
         .keep_alive(false)
         .timer(hyper_util::rt::TokioTimer::new())
-        .header_read_timeout(PATIENCE)
+        .header_read_timeout(TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
     match tokio::time::timeout(LIFE, served).await {
         Ok(served) => served.map_err(|error| error.to_string()),
@@ -312,7 +312,7 @@ mod tests {
         assert!(read(ask("/livez", &readers).await).await.ends_with("\r\n\r\nok"));
         drop(asleep);
         // Their places are free when their connections have ended.
-        assert!(tokio::time::timeout(PATIENCE, readers.acquire_many(2)).await.is_ok());
+        assert!(tokio::time::timeout(TIMEOUT, readers.acquire_many(2)).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
@@ -324,7 +324,7 @@ mod tests {
         // It reads, but a byte at a time and with all the time there is.
         let reading = async {
             while client.read_u8().await.is_ok() {
-                tokio::time::sleep(PATIENCE / 2).await;
+                tokio::time::sleep(TIMEOUT / 2).await;
             }
         };
         tokio::time::timeout(2 * LIFE, reading).await.unwrap_err();

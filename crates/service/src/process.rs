@@ -1,4 +1,4 @@
-//! What the kernel says about this process, as Prometheus' `process_*` metrics.
+//! Prometheus' `process_*` metrics.
 
 use std::fmt::Write as _;
 use std::sync::OnceLock;

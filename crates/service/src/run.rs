@@ -1,4 +1,4 @@
-//! The process around a service: runtime, telemetry, signals, orderly end.
+//! Runs a service: runtime, telemetry, signals and graceful shutdown.
 
 use std::cell::Cell;
 use std::future::Future;

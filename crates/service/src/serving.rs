@@ -1,8 +1,8 @@
-//! The pages of a service that serves nothing else, where upstream's component has its secure port.
+//! The secure port of a service that serves only health, metrics and spans.
 //!
-//! With a certificate they are served over HTTPS at every address: health for all, metrics and spans for clients that an
-//! authority vouches for. Without one they are served in the clear, and only to this machine. Where the API server is asked
-//! about callers ([`Guard`]), they are served over HTTPS in any case, as upstream's are.
+//! With a certificate it serves HTTPS on all addresses: health to anyone, and the rest to clients with a trusted
+//! certificate. Without one it serves plain HTTP on loopback. With delegated authorization ([`Guard`]) it always serves
+//! HTTPS, as upstream does.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

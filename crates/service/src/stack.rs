@@ -1,7 +1,7 @@
-//! The stacks of a service's threads.
+//! The stack size of a service's threads.
 //!
-//! Objects, schemas and expressions are walked by recursion. How deep they nest is bounded where they are read, and every thread
-//! has room for the deepest: an overflow is no panic that could be caught, it ends the process.
+//! Objects, schemas and expressions are processed recursively. Their depth is limited when they are parsed, and every
+//! thread has room for the deepest, because a stack overflow aborts the process.
 
 use std::{io, panic, thread};
 

@@ -1,4 +1,4 @@
-//! Named background tasks, and what a panic in one means.
+//! Named background tasks, each with a panic policy.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What the attributes of spans are called: OpenTelemetry's words where it has one, else words in its manner.
+//! Span attribute names: OpenTelemetry's conventions where they exist, and similar ones otherwise.
 
 /// The user who asks.
 pub const USER: &str = "enduser.id";

@@ -1,4 +1,4 @@
-//! What a version in the store remembers of the trace that wrote it.
+//! The trace context that is stored with a revision.
 
 use serde::{Deserialize, Serialize};
 

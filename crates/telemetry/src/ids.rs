@@ -1,4 +1,4 @@
-//! Span and trace ids: random, except that a root can be told its trace id.
+//! Random span and trace IDs. A root span can be given its trace ID.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! Setting a process up for traces, metrics and logs.
+//! Initializes tracing, metrics and logging.
 
 use std::str::FromStr;
 use std::time::Duration;

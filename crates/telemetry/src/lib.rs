@@ -1,22 +1,19 @@
-//! Traces, metrics and logs of a Trireme service, and the carrying of causes between services.
+//! Traces, metrics and logs, and the propagation of trace context between services.
 //!
-//! What stands here:
-//! - [`init`] sets a process up: `tracing` spans become OpenTelemetry spans sent over OTLP (tonic), logs go to
-//!   standard error as text or JSON with the ids of the span they were written in, metrics are kept for a
-//!   Prometheus page. Without a collector the spans still get ids and still travel; nothing is sent and nothing slows.
-//! - [`TraceParent`] is W3C's `traceparent`; [`Cause`] is what a version in the store remembers of its trace.
-//! - [`start`] and [`span`] open spans under an explicit parent: the current span, one of another process, none, or
-//!   none but in a given trace (how all requests of one `kubectl` command land in one trace).
-//! - [`attributes`] are the names of what spans say about themselves.
-//! - [`grpc`] and [`http`] are the middleware of the two transports; [`Hop`] names the hops a cause travels, each of which
-//!   can be cut with `TRIREME_TRACE_CUT` so that tests can show that the hop matters.
-//! - [`spans::Recent`] keeps the last finished spans for `/debug/spans`; [`metrics_text`] renders `/metrics`.
+//! - [`init`] exports `tracing` spans over OTLP, writes logs to standard error as text or JSON with the current span's IDs,
+//!   and collects Prometheus metrics. Without a collector, spans still get IDs and propagate.
+//! - [`TraceParent`] is W3C's `traceparent`, and [`Cause`] is the trace context stored with a revision.
+//! - [`start`] and [`span`] open a span under an explicit parent: the current span, a remote one, none, or the root of a
+//!   given trace, which is how all requests of one `kubectl` command share a trace.
+//! - [`attributes`] has the attribute names.
+//! - [`grpc`] and [`http`] are the middleware. Tests can disable each [`Hop`] with `TRIREME_TRACE_CUT` to show that it is
+//!   needed.
+//! - [`spans::Recent`] holds the latest spans for `/debug/spans`, and [`metrics_text`] renders `/metrics`.
 //!
 //! Invariants:
-//! - Whether a trace is sampled is decided where it begins, by its id and the ratio there, and goes along with it: whoever
-//!   continues it does as its parent did.
-//! - Exporting happens on a thread of its own behind a bounded queue that drops; no caller ever waits for it.
-//! - Nothing here is needed for correctness: a process that never calls [`init`] runs the same, only unseen.
+//! - The sampling decision is made at a trace's root, and children follow it.
+//! - Spans are exported from a separate thread through a bounded queue that drops when full, so callers never wait.
+//! - Correctness does not depend on this crate: a process that never calls [`init`] behaves the same.
 
 pub mod attributes;
 mod cause;

@@ -1,4 +1,4 @@
-//! Log lines on standard error: text for people, JSON for machines, both with the ids of the current span.
+//! Log output on standard error, as text or JSON, with the current span's IDs.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The process's metrics, as a Prometheus page.
+//! Renders the metrics in Prometheus' text format.
 
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! W3C `traceparent`: the name of one span, as it travels between processes.
+//! W3C `traceparent`, which identifies a span across processes.
 
 use std::fmt;
 use std::str::FromStr;

@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use anyhow::bail;
 use nix::sched::{CloneFlags, setns};
 
-use crate::poll::PATIENCE;
+use crate::poll::TIMEOUT;
 
 /// A network namespace; removed when dropped.
 #[derive(Debug)]
@@ -132,7 +132,7 @@ impl Namespace {
                     let mut witness = tokio::net::TcpStream::connect((witness, at)).await?;
                     tokio::io::copy(&mut witness, &mut tokio::io::sink()).await
                 };
-                tokio::time::timeout(PATIENCE, answer).await??;
+                tokio::time::timeout(TIMEOUT, answer).await??;
             }
             Ok(silent)
         })
@@ -167,8 +167,8 @@ impl Drop for Namespace {
 /// # Errors
 /// No connection or no answer.
 pub fn ask(address: Ipv4Addr, port: u16) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, port)), PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, port)), TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
     Ok(answer)

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 
 /// How long a state may take whose time is not what a test is about: generous, for a machine that has other work too.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// The former name of [`TIMEOUT`].
+pub const PATIENCE: Duration = TIMEOUT;
 
 /// How often the state is looked at.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -49,12 +51,12 @@ where
     }
 }
 
-/// Inside a runtime: looks until it is so, at most [`PATIENCE`].
+/// Inside a runtime: looks until it is so, at most [`TIMEOUT`].
 ///
 /// # Errors
 /// The deadline has passed.
 pub async fn holds(what: &str, mut so: impl FnMut() -> bool) -> anyhow::Result<()> {
-    found(what, PATIENCE, || std::future::ready(so().then_some(()))).await
+    found(what, TIMEOUT, || std::future::ready(so().then_some(()))).await
 }
 
 #[cfg(test)]
@@ -64,7 +66,7 @@ mod tests {
     #[test]
     fn a_state_that_comes_is_found_and_one_that_does_not_is_told_with_its_last_reason() {
         let mut looks = 0;
-        let found = until("three", PATIENCE, || {
+        let found = until("three", TIMEOUT, || {
             looks += 1;
             if looks == 3 { Ok(looks) } else { bail!("only {looks}") }
         });

@@ -21,7 +21,7 @@ use super::client::{Access, Client};
 /// Connections that are made at once.
 const AT_ONCE: usize = 32;
 /// How long an event may take to the last of them.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// All of them; they go when it is dropped.
 pub(super) struct Audience {
@@ -66,7 +66,7 @@ impl Audience {
                 self.heard.evenly.notified().await;
             }
         };
-        let heard = timeout(PATIENCE, all).await;
+        let heard = timeout(TIMEOUT, all).await;
         heard.with_context(|| format!("of {wanted} events {} came", self.heard.events.load(Ordering::Relaxed)))
     }
 }

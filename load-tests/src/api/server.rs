@@ -175,7 +175,7 @@ impl Process {
     where
         F: Future<Output = Option<()>>,
     {
-        poll::found(what, poll::PATIENCE, look).await.with_context(|| {
+        poll::found(what, poll::TIMEOUT, look).await.with_context(|| {
             let log = fs::read(&self.log).unwrap_or_default();
             String::from_utf8_lossy(&log[log.len().saturating_sub(LAST_WORDS)..]).into_owned()
         })

@@ -17,7 +17,7 @@ use trireme_testkit::{Cluster, poll};
 /// The claim records of the workers' shards.
 const CLAIMS: &str = "trireme.dev/claims=trireme-controllers,trireme.dev/lease=claim";
 /// How long workers may take to share the shards.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a claim lasts. Longer than what [`super::delay::Delay::hold`] keeps from the workers, by which they would
 /// doubt theirs.
 const CLAIM: Duration = Duration::from_secs(24);
@@ -34,7 +34,7 @@ impl Pattern {
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
         let words = line.split_terminator('\0').map(str::to_owned).collect();
         cluster.signal("controllers", Signal::SIGTERM)?;
-        poll::until("the instance's own worker ends", PATIENCE, || {
+        poll::until("the instance's own worker ends", TIMEOUT, || {
             match std::fs::read_to_string(format!("/proc/{pid}/cmdline")) {
                 Ok(line) if !line.is_empty() => bail!("it runs"),
                 _ => Ok(()),
@@ -80,7 +80,7 @@ impl Crew {
             let (since, holders) = &*last;
             (is_shared(holders.iter().map(String::as_str), count) && since.elapsed() > STEADY).then_some(())
         };
-        poll::found("the workers share the shards", PATIENCE, shared).await?;
+        poll::found("the workers share the shards", TIMEOUT, shared).await?;
         Ok(crew)
     }
 

@@ -35,7 +35,7 @@ const SAMPLING: &str = "--set apiserver.trace-sampling=0.01 --set controllers.tr
 /// Requests of the load itself that are under way at once.
 const WRITERS: usize = 32;
 /// The longest that one step may take.
-const PATIENCE: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 /// A worker gives up a connection on which nothing comes for longer.
 const LONGEST_HOLD: Duration = Duration::from_secs(5);
 /// How often it is asked how far the work is.
@@ -90,7 +90,7 @@ async fn stage(namespaces: usize) -> anyhow::Result<(Cluster, Client, Pattern)> 
     let kind = ApiResource::erase::<Namespace>(&());
     create(&client, &kind, (0..namespaces).map(|n| DynamicObject::new(&namespace(n), &kind))).await?;
     // Pods are refused before their namespace has its account.
-    poll::found("an account in every namespace", PATIENCE, || async {
+    poll::found("an account in every namespace", TIMEOUT, || async {
         tokio::time::sleep(LOOK).await;
         let accounts = Api::<ServiceAccount>::all(client.clone()).list_metadata(&ListParams::default()).await.ok()?;
         let made = accounts.items.iter().filter(|account| account.metadata.name.as_deref() == Some("default")).count();
@@ -202,7 +202,7 @@ where
         tokio::time::sleep(LOOK).await;
         (count::<K>(client).await.ok()? >= wanted).then_some(())
     };
-    poll::found(&format!("{wanted} {}", K::plural(&())), PATIENCE, looked).await
+    poll::found(&format!("{wanted} {}", K::plural(&())), TIMEOUT, looked).await
 }
 
 /// How many objects of a kind there are in all namespaces.

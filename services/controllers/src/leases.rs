@@ -52,7 +52,7 @@ impl Leases {
 
     /// Tells the other workers how much there is in this one's shards, which `count` says, until dropped.
     pub(crate) async fn weigh(self, count: impl Fn() -> BTreeMap<u32, u64>) {
-        let mut calm = Calm { before: 0, told: Instant::now() };
+        let mut calm = WeightFilter { before: 0, told: Instant::now() };
         loop {
             tokio::time::sleep(COUNT).await;
             let counted = count();
@@ -64,12 +64,12 @@ impl Leases {
 }
 
 /// Which counts the others are told.
-struct Calm {
+struct WeightFilter {
     before: u64,
     told: Instant,
 }
 
-impl Calm {
+impl WeightFilter {
     /// Whether they are told this one, of so many objects: it is quiet, or there was no quiet one for too long.
     fn tells(&mut self, total: u64, now: Instant) -> bool {
         let is_quiet = total.abs_diff(std::mem::replace(&mut self.before, total)) <= total / QUIET;
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn numbers_in_a_storm_are_not_told_until_it_lasts() {
         let begun = Instant::now();
-        let mut calm = Calm { before: 1000, told: begun };
+        let mut calm = WeightFilter { before: 1000, told: begun };
         let mut tells = |total, seconds| calm.tells(total, begun + Duration::from_secs(seconds));
         assert!(tells(1010, 2));
         // A worker that makes a Pod for each of 500 Deployments.

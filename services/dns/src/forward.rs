@@ -20,7 +20,7 @@ use hickory_resolver::system_conf::parse_resolv_conf;
 use tokio::sync::Semaphore;
 
 /// A Pod's resolver gives up after five seconds; by then the next server must have been asked.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// So many questions wait for other resolvers at a time; what comes beyond is refused at once.
 const MOST: usize = 1000;
 /// How many answers are kept.
@@ -150,7 +150,7 @@ fn build(servers: &[NameServerConfig]) -> Result<TokioResolver, NetError> {
     let config = ResolverConfig::from_name_servers(servers.to_vec());
     let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
     let options = builder.options_mut();
-    options.timeout = PATIENCE;
+    options.timeout = TIMEOUT;
     options.attempts = 1;
     options.cache_size = KEPT;
     // Who asks has read its own hosts file, and is not to get this machine's.

@@ -1,4 +1,4 @@
-//! The data directory: who it belongs to, and that one process has it.
+//! The data directory: its identity and its lock.
 //!
 //! ```text
 //! member   format and identity, written once
@@ -7,7 +7,7 @@
 //! snap/    snapshots
 //! ```
 //!
-//! Whoever reads it reads every object, so it is nobody else's: folders 0700, files 0600, as etcd's.
+//! It contains every object, so as in etcd its directories have mode 0700 and its files 0600.
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};

@@ -1,4 +1,4 @@
-//! What can go wrong, in etcd's words: clients match on these codes and texts.
+//! etcd's error codes and messages, which clients match on.
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

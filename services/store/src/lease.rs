@@ -1,5 +1,5 @@
-//! The lessor: how long leases still live. Only the leader counts, by its monotonic clock; a new leader begins every
-//! lease anew, so a lease never ends early. It owns the deadlines; that a lease ended is a command in the log.
+//! The lessor, which tracks lease deadlines. Only the leader does so, on its monotonic clock. A new leader restarts every
+//! lease, so none expires early. An expiry is a command in the log.
 use std::collections::HashMap;
 use std::time::Duration;
 

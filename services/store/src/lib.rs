@@ -1,30 +1,30 @@
-//! The store: keeps the cluster's data on 1, 3 or 5 members and speaks etcd's v3 API.
+//! The store: replicates the cluster's data on 1, 3 or 5 members and serves etcd's v3 API.
 //!
-//! A write becomes a command, goes through the Raft log, and is applied by every member in the same order; it is
-//! acknowledged when a majority has it on disk and it is applied. Each version of a key is kept with its causes until it
-//! is compacted. Any member serves; those that do not lead hand writes to the leader.
+//! A write becomes a command in the Raft log, which every member applies in the same order. It is acknowledged when a
+//! majority has it on disk and it is applied. Each version of a key is kept with its causes until it is compacted. Any
+//! member serves clients, and followers forward writes to the leader.
 //!
-//! # Who owns what
+//! # Tasks
 //!
-//! | task | owns | is reached by |
+//! | task | owns | input |
 //! |---|---|---|
-//! | raft core (library) | term, votes, membership, replication | the library's queue, behind `raft::Node` |
-//! | apply (library's, our `Machine`) | the state; publishes views and revisions | committed entries |
-//! | `store-wal` (thread) | the log's files: one frame, one fsync for all writes that wait | a queue |
-//! | proposer | commands that wait: makes one log entry of them | a bounded queue; full means "too many requests" |
-//! | read-index | reads that wait: one round to the members for all of them | a bounded queue |
-//! | lessor | deadlines of leases, on the leader | a bounded queue; reads views |
-//! | watch stream, one each | its watches and how far they are | its client's requests; reads views and revisions |
-//! | publisher | what goes out on the bus, on the leader | reads revisions; its queue drops |
-//! | snapshots | when a snapshot is due | reads the log's size |
+//! | Raft core (openraft) | term, votes, membership, replication | openraft's queue, behind `raft::Node` |
+//! | apply (`Machine`) | the state; publishes views and revisions | committed entries |
+//! | `store-wal` (thread) | the log files: one frame and one fsync for all waiting writes | a queue |
+//! | proposer | pending commands, which it batches into one log entry | a bounded queue; "too many requests" when full |
+//! | read index | pending reads, which share one quorum round | a bounded queue |
+//! | lessor | lease deadlines, on the leader | a bounded queue, and views |
+//! | one per watch stream | its watches and their progress | its client's requests, views and revisions |
+//! | publisher | publishing on the bus, on the leader | revisions; its queue drops when full |
+//! | snapshots | the decision to take a snapshot | the log's size |
 //!
 //! # Invariants
 //!
 //! - Nothing is acknowledged before it is on the disks of a majority.
-//! - A `raft::View` never changes, and only the apply task makes one: reads take no lock that a write waits for.
-//! - A proposal whose fate is not known is never tried again; its client is told so.
-//! - A slow watcher, reader or bus holds up nobody: what it misses it reads from a view.
-//! - No type of the consensus library leaves `raft`.
+//! - A `raft::View` is immutable and only the apply task creates one, so reads never block writes.
+//! - A proposal with an unknown outcome is never retried; its client gets an error.
+//! - A slow watcher, reader or bus delays no one else, and catches up from a view.
+//! - No openraft type is used outside `raft`.
 #![deny(missing_docs)]
 
 mod api;

@@ -1,4 +1,4 @@
-//! Numbers that are looked up rather than counted, under etcd's names.
+//! Gauges that are sampled periodically, under etcd's names.
 use std::time::Duration;
 
 use crate::raft::Node;

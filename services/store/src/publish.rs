@@ -1,4 +1,4 @@
-//! The publisher: tells the bus what the leader applies. The bus may lose any of it; it never holds up anything here.
+//! Publishes the leader's applied revisions on the bus, without ever blocking.
 use std::time::Duration;
 
 use tokio::sync::broadcast::error::RecvError;

@@ -1,4 +1,4 @@
-//! The service: its ports and what runs behind them.
+//! Starts the listeners and background tasks.
 use std::sync::Arc;
 
 use tokio::net::TcpListener;

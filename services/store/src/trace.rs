@@ -1,8 +1,7 @@
-//! The store's spans (DESIGN 4): `kv.Txn` → `raft.propose` → `raft.replicate` → `mvcc.apply`, and from there
-//! the bus's `bus.publish`.
+//! The store's spans: `kv.Txn` → `raft.propose` → `raft.replicate` → `mvcc.apply` → `bus.publish`.
 //!
-//! Only writes that came in a trace that is recorded are traced: that context goes with the command through the log, so the
-//! spans on every member find their parent.
+//! Only writes in a sampled trace have spans. The context travels in the log with the command, so every member finds the
+//! parent.
 use std::sync::Arc;
 
 use tracing::Span;

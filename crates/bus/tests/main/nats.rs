@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout};
 use trireme_bus::{
     Bus, BusMessage, Head, Hint, Missing, NatsOptions, Position, Publisher, Sequence, Subscriber, Verdict,
 };
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::server::Server;
 
@@ -36,7 +36,7 @@ fn leader(bus: &Bus) -> (Publisher, Arc<AtomicI64>) {
 }
 
 async fn next(subscriber: &mut Subscriber) -> Hint {
-    timeout(PATIENCE, subscriber.next()).await.expect("a hint in time")
+    timeout(TIMEOUT, subscriber.next()).await.expect("a hint in time")
 }
 
 async fn next_revision(subscriber: &mut Subscriber) -> i64 {
@@ -113,7 +113,7 @@ async fn a_server_that_is_not_there_is_no_error() {
     server.kill();
     let bus = Bus::nats(&NatsOptions::new(url, "store")).await.unwrap();
     assert!(!bus.connected());
-    let mut subscriber = timeout(PATIENCE, bus.subscribe(CLUSTER)).await.unwrap().unwrap();
+    let mut subscriber = timeout(TIMEOUT, bus.subscribe(CLUSTER)).await.unwrap().unwrap();
     let (publisher, head) = leader(&bus);
     for revision in 1..=10_000 {
         publisher.publish(message(revision), None);
@@ -166,7 +166,7 @@ async fn what_a_dead_server_loses_is_found() {
             });
         }
     };
-    timeout(PATIENCE, silent).await.expect("the silence is noticed");
+    timeout(TIMEOUT, silent).await.expect("the silence is noticed");
     apply(20);
     tokio::task::yield_now().await;
     server.restart();
@@ -179,7 +179,7 @@ async fn what_a_dead_server_loses_is_found() {
 
 /// Follows the bus, reading what is missing from "the store", until `upto` is delivered.
 async fn follow(sequence: &mut Sequence, subscriber: &mut Subscriber, delivered: &mut Vec<i64>, upto: i64) {
-    let limit = Instant::now() + PATIENCE;
+    let limit = Instant::now() + TIMEOUT;
     while sequence.revision() < upto {
         assert!(Instant::now() < limit, "not delivered in time: {delivered:?}");
         if let Some(Missing::Gap { from, to }) = sequence.due(Instant::now()) {

@@ -20,7 +20,7 @@ impl Server {
     pub(crate) fn with_flags(flags: &'static [&'static str]) -> Self {
         let mut server = Self { process: None, port: ports::reserve().unwrap(), flags };
         server.restart();
-        poll::until("nats-server", poll::PATIENCE, || Ok(TcpStream::connect((Ipv4Addr::LOCALHOST, server.port))?))
+        poll::until("nats-server", poll::TIMEOUT, || Ok(TcpStream::connect((Ipv4Addr::LOCALHOST, server.port))?))
             .unwrap();
         server
     }

@@ -1,5 +1,4 @@
-//! The actor of a worker's claims: one task that says it lives, looks at all records, takes what is free and gives away
-//! what another should have.
+//! The task that manages a worker's shard leases: it renews the worker's Lease, acquires free shards and hands over others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -11,9 +10,9 @@ use tokio::time::Instant;
 
 use super::balance::{Shard, Situation};
 use super::holdings::Term;
-use super::observe::Silences;
+use super::observe::ExpiryTracker;
 use super::overview::Picture;
-use super::record::{Move, Records, Sight, Sign};
+use super::record::{GroupSnapshot, Heartbeat, Move, Records};
 use super::{Holdings, Settings, Shared};
 use crate::error::Error;
 
@@ -38,7 +37,7 @@ pub(super) struct Actor<R> {
     /// Shards where work was cut off, each with its epoch. Of that work writes may be on the way, which the store takes as
     /// long as the record stays as it is: it is written anew before anything begins there again.
     cut_off: BTreeMap<u32, i64>,
-    leaving: Option<Leaving>,
+    leaving: Option<Handover>,
     /// The shards are shared unevenly, and from when on something is done about it.
     uneven: Option<Instant>,
     /// The revision of the worker's own Lease; 0: it has none, or one that it does not know.
@@ -49,8 +48,8 @@ pub(super) struct Actor<R> {
     unsure: Option<Instant>,
     /// When it looked last.
     looked: Instant,
-    sight: Arc<Sight>,
-    silences: Silences,
+    sight: Arc<GroupSnapshot>,
+    silences: ExpiryTracker,
     /// Since when free shards are seen free.
     free: BTreeMap<u32, Instant>,
     /// Those of them that could not be taken for so long that it was told.
@@ -59,7 +58,7 @@ pub(super) struct Actor<R> {
 
 /// A shard on its way to another worker: it goes when nothing is being worked on in it.
 #[derive(Debug, Clone)]
-struct Leaving {
+struct Handover {
     shard: u32,
     to: Arc<str>,
     until: Instant,
@@ -87,7 +86,7 @@ impl<R: Records> Actor<R> {
             unsure: None,
             looked: Instant::now(),
             sight: Arc::default(),
-            silences: Silences::new(settings.duration),
+            silences: ExpiryTracker::new(settings.duration),
             free: BTreeMap::new(),
             stuck: BTreeSet::new(),
         }
@@ -200,9 +199,9 @@ impl<R: Records> Actor<R> {
         self.own = within(self.interval(), self.records.live(&self.identity, self.own, &keys)).await?;
         (self.renewed, self.unsure) = (sent, None);
         if !self.sight.workers.contains_key(&self.identity) {
-            let mut sight = Sight::clone(&self.sight);
+            let mut sight = GroupSnapshot::clone(&self.sight);
             let (revision, duration, sort) = (self.own, self.duration, self.sort.clone());
-            sight.workers.insert(self.identity.clone(), Sign { revision, duration, keys, sort, since: None });
+            sight.workers.insert(self.identity.clone(), Heartbeat { revision, duration, keys, sort, since: None });
             self.show(sight);
         }
         Ok(())
@@ -296,7 +295,7 @@ impl<R: Records> Actor<R> {
             }
         }
         let stays =
-            |leaving: &Leaving| self.terms.contains_key(&leaving.shard) && sight.workers.contains_key(&leaving.to);
+            |leaving: &Handover| self.terms.contains_key(&leaving.shard) && sight.workers.contains_key(&leaving.to);
         if let Some(leaving) = self.leaving.take_if(|leaving| !stays(leaving))
             && let Some(term) = self.terms.remove(&leaving.shard)
         {
@@ -308,7 +307,7 @@ impl<R: Records> Actor<R> {
         Ok(())
     }
 
-    fn show(&mut self, sight: Sight) {
+    fn show(&mut self, sight: GroupSnapshot) {
         self.sight = Arc::new(sight);
         let heard = |worker: &Arc<str>| Some((worker.clone(), self.silences.heard(worker)?));
         self.shared.overview.send_replace(Arc::new(Picture {
@@ -394,7 +393,7 @@ impl<R: Records> Actor<R> {
             match within(self.interval(), self.records.bury(&worker, revision)).await {
                 Ok(()) => {
                     tracing::info!(claims = self.group, %worker, "a worker's lease expired; its shards are free");
-                    let mut sight = Sight::clone(&self.sight);
+                    let mut sight = GroupSnapshot::clone(&self.sight);
                     // The numbers of its keys live on.
                     for shard in 0..self.shards {
                         let keys = sight.keys(shard);
@@ -453,7 +452,7 @@ impl<R: Records> Actor<R> {
     fn leave(&mut self, shard: u32, to: Arc<str>) {
         let Some(term) = self.terms.get_mut(&shard) else { return };
         term.leave();
-        self.leaving = Some(Leaving { shard, to, until: Instant::now() + self.interval() });
+        self.leaving = Some(Handover { shard, to, until: Instant::now() + self.interval() });
     }
 
     /// Waits until nothing is being worked on in what is being given away, or for too long.
@@ -469,7 +468,7 @@ impl<R: Records> Actor<R> {
     }
 
     async fn hand_over(&mut self) {
-        let Some(Leaving { shard, to, .. }) = self.leaving.take() else { return };
+        let Some(Handover { shard, to, .. }) = self.leaving.take() else { return };
         let Some(before) = self.sight.claims.get(&shard).cloned() else { return };
         if let Some(term) = self.terms.remove(&shard) {
             self.cut_off.insert(shard, term.epoch());
@@ -529,9 +528,9 @@ mod tests {
     struct Stuck;
 
     impl Records for Stuck {
-        async fn look(&self) -> Result<Sight, Error> {
-            let workers = BTreeMap::from([("w_1".into(), Sign { revision: 1, ..Sign::default() })]);
-            Ok(Sight { shards: Some(2), workers, ..Sight::default() })
+        async fn look(&self) -> Result<GroupSnapshot, Error> {
+            let workers = BTreeMap::from([("w_1".into(), Heartbeat { revision: 1, ..Heartbeat::default() })]);
+            Ok(GroupSnapshot { shards: Some(2), workers, ..GroupSnapshot::default() })
         }
 
         async fn divide(&self, _: u32) -> Result<(), Error> {

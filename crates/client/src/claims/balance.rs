@@ -1,12 +1,12 @@
-//! Who should have which shard. Pure, and the same for all who see the same, so that nobody has to ask.
+//! Assigns shards to workers. It is deterministic, so workers that read the same records agree without coordination.
 //!
-//! Load is counted in keys, and each shard counts as one more, so that empty ones are spread too. One shard moves at a
-//! time, from the most loaded worker that can give something useful to the least loaded. Every move makes the loads more
-//! alike, so they come to an end; a small difference is left alone, and a shard that is about as big as the difference
-//! stays too, since the next key would bring it back.
+//! Load is the number of keys plus one per shard, so that empty shards are spread too. One shard moves at a time, from the
+//! most loaded worker that has a suitable one to the least loaded. Every move reduces the imbalance, so the process
+//! terminates. A small imbalance is tolerated, and so is one about the size of the shard, which the next key would move
+//! back.
 //!
-//! Each worker counts its own shards, and not all at one moment: while many keys come, whoever counted later seems to have
-//! more. So what is not [pressing](Shift::pressing) should be done only if it is still so a while later.
+//! Workers count their shards at different times, so during a burst the later count looks larger. A move that is not
+//! [pressing](Shift::pressing) should therefore be made only if it is still indicated a while later.
 
 /// What is to be balanced. Workers are known by their place in the list.
 #[derive(Debug, Clone)]

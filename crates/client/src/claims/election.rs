@@ -1,7 +1,7 @@
-//! A claim against a foreign API server, which knows no fences: one Lease that its holder renews.
+//! Leader election by a single Lease, for API servers that do not support fences.
 //!
-//! Behind the same server there may be workers that came by another door and claim the same work with fences. They do not
-//! look at this Lease: while there are any, this worker stands by.
+//! Workers that use the gRPC endpoint of the same server hold fenced shard leases and ignore this Lease, so this worker
+//! stands by while any of them exists.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::holdings::Term;
 use super::leases::{Leases, NAMESPACE, duration, seconds};
-use super::observe::Silences;
+use super::observe::ExpiryTracker;
 use super::overview::Picture;
-use super::record::{Record, Records as _, Sight, Sign};
+use super::record::{GroupSnapshot, Heartbeat, Record, Records as _};
 use super::{Holdings, Names, Settings, Shared};
 use crate::api::Api;
 use crate::client::Client;
@@ -36,7 +36,7 @@ pub(super) struct Election {
     term: Option<Term>,
     /// When the last renewal that arrived was sent.
     renewed: Instant,
-    silences: Silences,
+    silences: ExpiryTracker,
 }
 
 impl Election {
@@ -55,7 +55,7 @@ impl Election {
             record: None,
             term: None,
             renewed: Instant::now(),
-            silences: Silences::new(settings.duration),
+            silences: ExpiryTracker::new(settings.duration),
             settings,
         }
     }
@@ -132,7 +132,7 @@ impl Election {
     }
 
     /// The workers that claim the same with fences.
-    async fn fenced(&self) -> Result<BTreeMap<Arc<str>, Sign>, Error> {
+    async fn fenced(&self) -> Result<BTreeMap<Arc<str>, Heartbeat>, Error> {
         match self.fenced.look().await {
             // Who may not list Leases is told of none; it is a foreign API server, where there are none.
             Err(error) if error.code() == Some(403) => Ok(BTreeMap::new()),
@@ -182,7 +182,7 @@ impl Election {
     }
 
     fn show(&self, lease: Option<&Lease>) {
-        let mut sight = Sight { shards: Some(1), ..Sight::default() };
+        let mut sight = GroupSnapshot { shards: Some(1), ..GroupSnapshot::default() };
         if let (Some(lease), Some(holder)) = (lease, holder(lease)) {
             let spec = lease.spec.clone().unwrap_or_default();
             let record = Record {
@@ -220,9 +220,9 @@ impl Election {
 }
 
 /// A record as its holder's sign of life.
-fn sign(record: &Lease) -> Sign {
+fn sign(record: &Lease) -> Heartbeat {
     let duration = duration(record.spec.as_ref().and_then(|spec| spec.lease_duration_seconds));
-    Sign { revision: record.revision(), duration, ..Sign::default() }
+    Heartbeat { revision: record.revision(), duration, ..Heartbeat::default() }
 }
 
 /// Who holds a record; nobody is none.

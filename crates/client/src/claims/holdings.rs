@@ -1,5 +1,4 @@
-//! What a worker holds, as everybody but the claim's actor sees it: an immutable value, and the counted pieces of work
-//! that go on under it.
+//! An immutable view of the shards that a worker holds, and the count of operations in progress in each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

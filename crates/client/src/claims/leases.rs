@@ -1,10 +1,10 @@
-//! The records as Leases in kube-system, all with the group's label:
+//! Stores the records as Leases in kube-system, all with the group's label:
 //!
-//! - `GROUP` says in an annotation of how many shards the group is;
-//! - `GROUP-N` is the claim record of shard N (a single claim's is `GROUP` itself), with its keys as selector;
-//! - `trireme-worker-ID` is a worker's own, with the keys it counts.
+//! - `GROUP` has the number of shards in an annotation;
+//! - `GROUP-N` is the record of shard N, with its keys as a selector (`GROUP` itself, if there is one shard);
+//! - `trireme-worker-ID` is a worker's heartbeat, with its key counts.
 //!
-//! One that somebody changed so that it can't be read is written anew.
+//! A record that cannot be parsed is rewritten.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use trireme_machinery::shard::{Range, SELECTOR};
 
-use super::record::{Keys, Move, Record, Records, Sight, Sign};
+use super::record::{GroupSnapshot, Heartbeat, Keys, Move, Record, Records};
 use super::{MOST_SHARDS, Names, Settings};
 use crate::api::Api;
 use crate::client::Client;
@@ -107,8 +107,8 @@ impl Leases {
     }
 
     /// What a look makes of this Lease.
-    fn shown(&self, lease: &Lease) -> Sight {
-        let mut sight = Sight::default();
+    fn shown(&self, lease: &Lease) -> GroupSnapshot {
+        let mut sight = GroupSnapshot::default();
         self.read(lease, &mut sight);
         sight
     }
@@ -130,7 +130,7 @@ impl Leases {
     }
 
     /// Puts one Lease where it belongs; those of claims after the one that says of how many shards the group is.
-    fn read(&self, lease: &Lease, sight: &mut Sight) {
+    fn read(&self, lease: &Lease, sight: &mut GroupSnapshot) {
         let labels = lease.metadata.labels.as_ref();
         if labels.and_then(|labels| labels.get(GROUP)) != Some(&self.group) {
             return;
@@ -145,7 +145,7 @@ impl Leases {
                 // Whoever else was written into it: it is looked for and removed by its name.
                 let worker = if worker_lease(&holder) == name { holder } else { id.into() };
                 let keys = note(KEYS).map(String::as_str).map(read_keys).unwrap_or_default();
-                let sign = Sign {
+                let sign = Heartbeat {
                     revision: lease.revision(),
                     duration: duration(spec.lease_duration_seconds),
                     keys: Arc::new(keys),
@@ -179,10 +179,10 @@ impl Leases {
 }
 
 impl Records for Leases {
-    async fn look(&self) -> Result<Sight, Error> {
+    async fn look(&self) -> Result<GroupSnapshot, Error> {
         let selection = ListParams::default().labels(format!("{GROUP}={}", self.group));
         let leases = self.api.list(&selection).await?;
-        let mut sight = Sight::default();
+        let mut sight = GroupSnapshot::default();
         let is_claim = |lease: &&Lease| self.names.shard(name(lease)).is_some();
         let (claims, others): (Vec<&Lease>, Vec<&Lease>) = leases.items.iter().partition(is_claim);
         others.into_iter().chain(claims).for_each(|lease| self.read(lease, &mut sight));

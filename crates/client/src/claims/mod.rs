@@ -1,28 +1,27 @@
-//! Claims: a worker's fenced hold on shards of keys.
+//! Shard leases: a worker's fenced ownership of ranges of keys.
 //!
-//! Each worker has a Lease of its own that says it lives, renewed all the time; its identity is new at each start. Each
-//! shard has one claim record, a Lease too, written only when the shard moves: its revision is the epoch that every write
-//! under the claim carries. All of a group are read at once with one list that is linearizable ([`leases`]), and who
-//! should have which shard follows from what was read ([`balance`]), the same for all.
+//! Each worker renews a Lease of its own as a heartbeat, under an identity that is new at each start. Each shard has a
+//! record, also a Lease, which is written only when the shard moves. Its revision is the epoch that fences every write in
+//! the shard. Workers read the whole group with one linearizable list ([`leases`]) and derive the same assignment from it
+//! ([`balance`]).
 //!
-//! - A shard is free when its record names nobody who has a Lease. It is taken at once, in a transaction that compares the
-//!   record and that there still is no such Lease.
-//! - A worker whose Lease did not change for the claim's duration, as another counts it on its own monotonic clock over
-//!   reads that are at most a quarter of it apart, is gone: the other removes its Lease, if it is still that version. So
-//!   all agree on who is gone, and a worker that ends in order gives everything back by removing its Lease itself. Of two
-//!   workers with different durations the longer one counts.
-//! - A shard that is to move is first left alone by its holder: nothing new begins in it, and the record is written once
-//!   what runs has ended, or took too long.
-//! - Whoever paused because it could give no sign of life writes its records anew before it goes on: what was cut off and is
-//!   still on its way is refused.
-//! - Workers that do not do the same ([`Settings::doing`]) have no shards at the same time.
-//! - No shard is left out longer than the claim's duration and two seconds where a worker is well.
+//! - A shard is free when its holder has no Lease. It is acquired in a transaction that compares the record and checks that
+//!   the Lease is still absent.
+//! - A worker has expired when its Lease is unchanged for the lease duration, measured on an observer's monotonic clock
+//!   over reads at most a quarter of the duration apart. The observer deletes that version of the Lease, so all workers
+//!   agree. A worker that shuts down releases all its shards by deleting its own Lease. If two workers' durations differ,
+//!   the longer one applies.
+//! - Before a handover, the holder starts no new work in the shard, and writes the record once running work has finished or
+//!   timed out.
+//! - A worker that paused because it could not renew rewrites its records before it resumes, which fences its own writes
+//!   still in flight.
+//! - Workers that run different controllers ([`Settings::doing`]) never hold shards at the same time.
+//! - While a healthy worker exists, no shard is unowned for longer than the lease duration plus two seconds.
 //!
-//! Losing a claim pauses its holder, it ends nothing: the worker goes on trying to get shards. Whether a holder noticed
-//! does not matter for safety, because the store refuses its writes.
+//! Losing a lease only pauses a worker, which keeps trying to acquire shards. Safety does not depend on its noticing,
+//! because the store rejects its writes.
 //!
-//! Against a foreign API server, which knows no fences, a claim is a plain leader election by one Lease that its holder
-//! renews, and there is one shard ([`election`]).
+//! With an API server that does not support fences there is one shard and a plain leader [`election`].
 
 mod actor;
 mod balance;

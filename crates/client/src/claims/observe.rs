@@ -1,4 +1,4 @@
-//! When a silent worker is taken for gone. Pure: it is told when all were read and what they were.
+//! Decides when a worker's Lease has expired, from the times and contents of reads. No I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::record::Sign;
+use super::record::Heartbeat;
 
 /// Watches the Leases of workers through the eyes of another.
 ///
 /// Only reads that are at most a quarter of the claim's duration apart count together: who was frozen, or got no answers,
 /// knows nothing of the time between.
 #[derive(Debug)]
-pub(super) struct Silences {
+pub(super) struct ExpiryTracker {
     duration: Duration,
     seen: BTreeMap<Arc<str>, Seen>,
     /// When the last read was asked for, and when it was answered.
@@ -30,7 +30,7 @@ struct Seen {
 
 // === impl Silences ===
 
-impl Silences {
+impl ExpiryTracker {
     /// Nobody was seen yet. Whoever is silent for `duration` is gone, or for what its own Lease says if that is longer.
     pub(super) fn new(duration: Duration) -> Self {
         Self { duration, seen: BTreeMap::new(), last: None }
@@ -39,7 +39,7 @@ impl Silences {
     /// Notes a read of all Leases, each with its sign of life, that was *asked for* at `asked` and answered at `answered`.
     pub(super) fn read<'a>(
         &mut self,
-        leases: impl IntoIterator<Item = (&'a Arc<str>, &'a Sign)>,
+        leases: impl IntoIterator<Item = (&'a Arc<str>, &'a Heartbeat)>,
         asked: Instant,
         answered: Instant,
     ) {
@@ -89,18 +89,18 @@ mod tests {
 
     struct Watcher {
         start: Instant,
-        silences: Silences,
+        silences: ExpiryTracker,
         worker: Arc<str>,
     }
 
     impl Watcher {
         fn new() -> Self {
-            Self { start: Instant::now(), silences: Silences::new(DURATION), worker: "a".into() }
+            Self { start: Instant::now(), silences: ExpiryTracker::new(DURATION), worker: "a".into() }
         }
 
         /// Reads the worker's Lease between two seconds; for how many it was silent.
         fn read(&mut self, revision: i64, asked: u64, answered: u64) -> u64 {
-            let sign = Sign { revision, ..Sign::default() };
+            let sign = Heartbeat { revision, ..Heartbeat::default() };
             let at = |seconds| self.start + Duration::from_secs(seconds);
             self.silences.read([(&self.worker, &sign)], at(asked), at(answered));
             self.silences.silent("a").as_secs()

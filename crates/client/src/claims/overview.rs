@@ -1,4 +1,4 @@
-//! Who has what, for people and their programs.
+//! The assignment of shards, for `/debug/shards`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use jiff::Timestamp;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::record::Sight;
+use super::record::GroupSnapshot;
 
 /// What a worker saw last.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Picture {
     pub(super) shards: u32,
-    pub(super) sight: Arc<Sight>,
+    pub(super) sight: Arc<GroupSnapshot>,
     /// Since when each worker's Lease is as it is.
     pub(super) heard: BTreeMap<Arc<str>, Instant>,
 }

@@ -1,4 +1,4 @@
-//! What the records of a group of claims say, and the seam to where they are kept.
+//! The records of a group of shard leases, and the trait that stores them.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -14,16 +14,16 @@ pub(super) type Keys = BTreeMap<u32, u64>;
 
 /// All records of a group at one moment.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Sight {
+pub(super) struct GroupSnapshot {
     /// Of how many shards; none: nobody said yet.
     pub(super) shards: Option<u32>,
     /// By shard.
     pub(super) claims: BTreeMap<u32, Record>,
     /// The workers that live, or did until recently, by identity.
-    pub(super) workers: BTreeMap<Arc<str>, Sign>,
+    pub(super) workers: BTreeMap<Arc<str>, Heartbeat>,
 }
 
-impl Sight {
+impl GroupSnapshot {
     /// Who has the shard: whoever stands in its record and has a Lease.
     pub(super) fn holder(&self, shard: u32) -> Option<&Arc<str>> {
         let holder = &self.claims.get(&shard)?.holder;
@@ -34,7 +34,7 @@ impl Sight {
     pub(super) fn senior(&self, identity: &Arc<str>, sort: &str, own: bool) -> Option<&Arc<str>> {
         let age = |worker: &Arc<str>| self.workers.get(worker).map(|sign| (sign.since, worker.clone()));
         let mine = age(identity).filter(|_| own);
-        let shares = |other: &Sign| *other.sort == *sort && sort != super::ALONE;
+        let shares = |other: &Heartbeat| *other.sort == *sort && sort != super::ALONE;
         let others = self.workers.iter().filter(|(worker, sign)| *worker != identity && !shares(sign));
         others.map(|(worker, _)| worker).find(|worker| mine.is_none() || age(worker) < mine)
     }
@@ -64,7 +64,7 @@ pub(super) struct Record {
 
 /// The last sign of life of a worker: its Lease.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Sign {
+pub(super) struct Heartbeat {
     /// The revision of the Lease.
     pub(super) revision: i64,
     /// How long its claims last without one, as it says itself.
@@ -97,7 +97,7 @@ pub(super) struct Move {
 /// Where the records are kept. After an error nobody knows whether a write happened; the next look says it.
 pub(super) trait Records: Send + Sync + 'static {
     /// Everything, not older than this call.
-    fn look(&self) -> impl Future<Output = Result<Sight, Error>> + Send;
+    fn look(&self) -> impl Future<Output = Result<GroupSnapshot, Error>> + Send;
     /// Says of how many shards the group is, once and for all.
     fn divide(&self, shards: u32) -> impl Future<Output = Result<(), Error>> + Send;
     /// A sign of life over the one of revision `before` (0: the first); gives its revision.
@@ -117,10 +117,13 @@ mod tests {
     fn whoever_does_something_else_waits_for_those_before() {
         let sign = |sort: &str, second| {
             let since = Timestamp::from_second(second).ok();
-            Sign { sort: sort.into(), since, ..Sign::default() }
+            Heartbeat { sort: sort.into(), since, ..Heartbeat::default() }
         };
         let workers = [("a", sign("all", 1)), ("b", sign("some", 2)), ("c", sign("all", 2)), ("d", sign("some", 3))];
-        let sight = Sight { workers: workers.map(|(worker, sign)| (worker.into(), sign)).into(), ..Sight::default() };
+        let sight = GroupSnapshot {
+            workers: workers.map(|(worker, sign)| (worker.into(), sign)).into(),
+            ..GroupSnapshot::default()
+        };
         let senior = |worker: &str, sort, own| sight.senior(&worker.into(), sort, own).map(|worker| &**worker);
         assert_eq!(senior("a", "all", true), None);
         assert_eq!(senior("b", "some", true), Some("a"));

@@ -1,4 +1,4 @@
-//! The loop of a controller: it begins and ends the terms of shards, and runs the tasks that listen and work.
+//! A controller's main loop: it starts and stops work on shards, and runs the listeners and workers.
 
 mod looks;
 
@@ -242,7 +242,7 @@ impl Shared {
             tracing::debug!(controller, %key, %error, "the object changed concurrently; retrying");
         } else if call.is_unanswered() {
             tracing::info!(controller, %key, %error, "the outcome of a request is unknown");
-            self.within_patience(join_all(self.sources.iter().map(|s| s.refreshed()))).await;
+            self.within_sync_timeout(join_all(self.sources.iter().map(|s| s.refreshed()))).await;
         } else {
             tracing::warn!(controller, %key, %error, "reconcile failed");
         }

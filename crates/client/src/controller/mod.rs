@@ -1,10 +1,9 @@
-//! The engine of controllers. A reconciler says what to do about a key; everything else is here: what wakes a key, that it
-//! runs in one worker at a time, back-off, the span it runs in and whose child that is, the fence its writes carry, and
-//! that it does not run again before its informers have seen its writes.
+//! The controller runtime. A reconciler handles one key. The runtime provides the triggers, mutual exclusion per key,
+//! backoff, spans and fences, and does not run a key again before the informers have seen its writes.
 //!
-//! Under a claim the keys of a shard are worked on from the moment when it is held and every informer has seen what was
-//! written before; when it is lost its keys are dropped, waiting or not, and the other shards go on undisturbed. All share
-//! one queue and one bound of work at once. Without a shard the engine waits; it never ends on its own.
+//! With a shard lease, work on a shard starts once it is held and every informer has caught up. When it is lost, its keys
+//! are dropped and the other shards continue. All shards share one queue and one concurrency limit. A controller without
+//! shards waits; it never exits by itself.
 
 mod engine;
 mod reactions;

@@ -1,4 +1,4 @@
-//! What the keys of a controller reacted to last, so that each intent is the parent of one reaction alone.
+//! Remembers what each key last reacted to, so that an intent is the parent of only one reconciliation.
 
 use std::collections::HashMap;
 use std::time::Duration;

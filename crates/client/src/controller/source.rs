@@ -1,4 +1,4 @@
-//! What wakes a controller's keys and what its reconciler reads: an informer of any kind.
+//! A type-erased informer that triggers a controller's keys or is read by its reconciler.
 
 use std::future::Future;
 use std::pin::Pin;

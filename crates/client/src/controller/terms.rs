@@ -1,8 +1,8 @@
-//! The shards in which a controller works, each from the moment when all it reads is fresh until its claim is lost, and the
-//! queue that they share.
+//! The shards that a controller is working on, and their shared queue. A term lasts from the informers' sync until the
+//! lease is lost.
 //!
-//! Invariants: a key waits only while its shard is worked in; what runs when a shard goes keeps its key until it has ended,
-//! so that the next term does not begin it a second time.
+//! Invariants: a key is queued only during its shard's term; a reconciliation that outlives its term holds its key until it
+//! finishes, so that the next term does not run it concurrently.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

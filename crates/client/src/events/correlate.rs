@@ -1,4 +1,4 @@
-//! What becomes of one more event: told as new, counted, merged with similar ones, or left out. Pure.
+//! Decides whether an event is created, counted, aggregated with similar ones or dropped. No I/O.
 
 use std::collections::HashMap;
 
@@ -16,7 +16,7 @@ const REMEMBERED: usize = 4096;
 
 /// How an event is told.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct Correlation {
     /// The event object that it counts in; none: a new one.
     pub(super) name: Option<String>,
     pub(super) count: i32,
@@ -77,7 +77,7 @@ pub(super) struct Correlator {
 
 impl Correlator {
     /// One more event; `None`: not told.
-    pub(super) fn tell(&mut self, key: &Key, text: &str, now: Timestamp) -> Option<Told> {
+    pub(super) fn tell(&mut self, key: &Key, text: &str, now: Timestamp) -> Option<Correlation> {
         self.bound();
         let similar = self
             .similar
@@ -102,7 +102,7 @@ impl Correlator {
             return None;
         }
         let known = self.counted.get(&(key.clone(), counted_as.clone()));
-        Some(Told {
+        Some(Correlation {
             name: known.map(|c| c.name.clone()),
             count: known.map_or(1, |c| c.count.saturating_add(1)),
             text,
@@ -111,7 +111,7 @@ impl Correlator {
     }
 
     /// It was written as this event object.
-    pub(super) fn written(&mut self, key: &Key, told: &Told, name: String) {
+    pub(super) fn written(&mut self, key: &Key, told: &Correlation, name: String) {
         self.counted.insert((key.clone(), told.counted_as.clone()), Counted { name, count: told.count });
     }
 

@@ -1,7 +1,8 @@
-//! Events: what a component tells people about an object. Like upstream's, the recorder adds up what repeats: the same
-//! event is one object whose count grows; many similar ones become one that says so; and an object that is told about
-//! without end is told about less. Nobody waits for an event to be written, and one that cannot be within some time is
-//! dropped, as are those that find too many before them; `trireme_events_dropped_total` counts both.
+//! Records Events.
+//!
+//! As upstream, a repeated event increments one object's count, many similar events are aggregated, and events about one
+//! object are rate-limited. Callers never wait. An event is dropped if it cannot be written in time or the queue is full,
+//! and `trireme_events_dropped_total` counts both cases.
 
 mod correlate;
 mod name;
@@ -28,7 +29,7 @@ use crate::params::{Patch, PatchParams, PostParams};
 use crate::tasks::Tasks;
 pub use series::SeriesRecorder;
 
-use correlate::{Correlator, Told};
+use correlate::{Correlation, Correlator};
 
 /// The annotation that names an event's trace, where the component was asked to.
 const TRACE_ID: &str = "trireme.dev/trace-id";
@@ -173,7 +174,7 @@ impl Writer {
         }
     }
 
-    async fn try_write(&self, message: &Message, told: &Told, name: &str) -> Result<Event, Error> {
+    async fn try_write(&self, message: &Message, told: &Correlation, name: &str) -> Result<Event, Error> {
         let namespace = namespace_of(&message.object);
         let events = self.client.namespaced::<Event>(&namespace);
         let annotations = annotations(&self.client, message.span);

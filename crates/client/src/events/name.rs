@@ -1,5 +1,4 @@
-//! Names of event objects. The API lists objects by name, and those who sort events (kubectl does, by whole seconds)
-//! leave the order of one second to it: so names of later events come after names of earlier ones.
+//! Generates event names that sort chronologically. kubectl sorts events by whole seconds, and leaves ties in name order.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

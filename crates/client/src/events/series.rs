@@ -1,5 +1,5 @@
-//! Events of `events.k8s.io`, in which Kubernetes' scheduler tells what it did: they have a time of microseconds and an
-//! action, no first and last time (so what sorts by these puts them first), and what repeats is a series.
+//! Events of `events.k8s.io`, which the scheduler uses. They have a microsecond timestamp and an action but no first and
+//! last timestamps, and repetitions form a series.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl SeriesRecorder {
     #[must_use]
     pub fn new(client: &Client, controller: &str, instance: &str, clock: &Clock, tasks: &Tasks) -> Self {
         let (send, receive) = mpsc::channel(WAITING);
-        let writer = Writer { client: client.clone(), clock: clock.clone(), told: Told::default() };
+        let writer = Writer { client: client.clone(), clock: clock.clone(), told: RecentSeries::default() };
         tasks.spawn("events", writer.run(receive));
         Self { send, clock: clock.clone(), controller: controller.into(), instance: instance.into() }
     }
@@ -83,9 +83,9 @@ impl SeriesRecorder {
 
 /// What was told lately, so that what is told again counts. Pure.
 #[derive(Debug, Default)]
-struct Told(HashMap<String, Event>);
+struct RecentSeries(HashMap<String, Event>);
 
-impl Told {
+impl RecentSeries {
     /// One more event. The first is written, and that it became a series; then it is only counted.
     fn tell(&mut self, event: Event, now: Timestamp) -> Option<Event> {
         if self.0.len() > REMEMBERED {
@@ -124,7 +124,7 @@ fn same(event: &Event) -> String {
 struct Writer {
     client: Client,
     clock: Clock,
-    told: Told,
+    told: RecentSeries,
 }
 
 impl Writer {
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn what_repeats_is_a_series() {
-        let mut told = Told::default();
+        let mut told = RecentSeries::default();
         assert_eq!(told.tell(event("x", "a"), at(0)), Some(event("x", "a")));
         let written = told.tell(event("y", "a"), at(1)).unwrap();
         assert_eq!(written.note.as_deref(), Some("x"), "the words of the first");
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_series_ends_with_its_last_count() {
-        let mut told = Told::default();
+        let mut told = RecentSeries::default();
         for second in 0..5 {
             told.tell(event("x", "a"), at(second));
         }

@@ -1,7 +1,7 @@
-//! Which shards an informer has, and up to which revision each. Pure: it is told what was listed and what the watch said.
+//! Tracks which shards an informer holds, and the revision of each. No I/O.
 //!
-//! A shard that comes is listed alone while the watch of the others goes on, so the shards stand at different revisions.
-//! The next watch starts from the oldest; what it says of a shard that stands further came already.
+//! A new shard is listed while the others are still watched, so their revisions differ. The next watch starts from the
+//! oldest, and events that a shard has already seen are skipped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

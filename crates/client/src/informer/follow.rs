@@ -1,12 +1,11 @@
-//! The task of an informer: list, watch from there, and again.
+//! An informer's list-and-watch loop.
 //!
-//! State machine: `List` until a list succeeded; then `Watch` from where it stands. A watch that ends is opened again where
-//! it stood; one that cannot go on (410) leads back to `List`, whose result is compared with what is kept, so that
-//! subscribers see the differences and nothing twice.
+//! It lists, and then watches from the list's revision. A closed watch resumes where it stopped. After a 410 it lists again
+//! and compares the result with the cache, so that subscribers see only the differences.
 //!
-//! Within a claim the watch is over the shards that are held. One that comes is listed while the watch of the others goes
-//! on; with its objects in the store the watch is opened anew, over all of them. One that goes takes its objects with it at
-//! once, whatever the task is waiting for. While none is held nothing is asked for.
+//! With a shard lease it watches only the shards that are held. A new shard is listed while the watch continues, and then
+//! the watch is reopened to include it. A lost shard's objects are dropped immediately. Without shards it makes no
+//! requests.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -28,9 +27,9 @@ use crate::scope::Scope;
 use crate::transport::{Listed, RawEvent, Request};
 
 /// Someone waits for a revision that no event brought: after this the server is asked.
-const PATIENCE: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_millis(50);
 /// Where it cannot be asked (REST), everything is listed again after this.
-const PATIENCE_BEFORE_LISTING: Duration = Duration::from_secs(1);
+const RELIST_TIMEOUT: Duration = Duration::from_secs(1);
 /// When shards went and no more go for so long, the watch is opened anew without them.
 const NARROWING: Duration = Duration::from_secs(10);
 /// A watch that ended sooner than this did not work.
@@ -68,7 +67,7 @@ enum Next {
 
 /// What came up while the task waited for something else.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Heard {
+enum Interruption {
     /// Something that is dealt with.
     Word,
     /// Other shards are held.
@@ -147,26 +146,26 @@ impl<K: Kept> Follower<K> {
         let until = Instant::now() + duration;
         loop {
             tokio::select! {
-                heard = self.attend() => if heard == Heard::Farewell { return false },
+                heard = self.attend() => if heard == Interruption::Farewell { return false },
                 () = tokio::time::sleep_until(until) => return true,
             }
         }
     }
 
     /// Waits for a command or for other holdings, and serves it. Dropping the future loses nothing.
-    async fn attend(&mut self) -> Heard {
+    async fn attend(&mut self) -> Interruption {
         tokio::select! {
             command = self.commands.recv() => match command {
                 Some(command) => self.serve(command),
-                None => return Heard::Farewell,
+                None => return Interruption::Farewell,
             },
             held = self.scope.changed() => {
                 let lost = self.replica.hold(held);
                 self.advance();
-                return Heard::Shards { lost };
+                return Interruption::Shards { lost };
             }
         }
-        Heard::Word
+        Interruption::Word
     }
 
     fn serve(&mut self, command: Command) {
@@ -207,7 +206,7 @@ impl<K: Kept> Follower<K> {
             tokio::select! {
                 biased;
                 listed = &mut call => break listed,
-                heard = self.attend() => if heard == Heard::Farewell { return Ok(Next::Stop) },
+                heard = self.attend() => if heard == Interruption::Farewell { return Ok(Next::Stop) },
             }
         };
         let listed = match listed {
@@ -236,7 +235,7 @@ impl<K: Kept> Follower<K> {
             for (_, reply) in self.reaching.drain(..) {
                 let _ = reply.send(());
             }
-            if self.attend().await == Heard::Farewell {
+            if self.attend().await == Interruption::Farewell {
                 return Next::Stop;
             }
         }
@@ -278,10 +277,10 @@ impl<K: Kept> Follower<K> {
                 biased;
                 stream = &mut opening => break stream?,
                 heard = self.attend() => match heard {
-                    Heard::Farewell => return Ok(Next::Stop),
-                    Heard::Shards { .. } if self.replica.cover().all().is_empty() => return Ok(Next::List),
-                    Heard::Shards { lost: true } => narrow = Some(Instant::now() + NARROWING),
-                    Heard::Shards { lost: false } | Heard::Word => {}
+                    Interruption::Farewell => return Ok(Next::Stop),
+                    Interruption::Shards { .. } if self.replica.cover().all().is_empty() => return Ok(Next::List),
+                    Interruption::Shards { lost: true } => narrow = Some(Instant::now() + NARROWING),
+                    Interruption::Shards { lost: false } | Interruption::Word => {}
                 },
             }
         };
@@ -312,7 +311,7 @@ impl<K: Kept> Follower<K> {
                     Some(now)
                 }
             }
-            .map(|since| since + if can_ask { PATIENCE } else { PATIENCE_BEFORE_LISTING });
+            .map(|since| since + if can_ask { TIMEOUT } else { RELIST_TIMEOUT });
             // Over REST nothing answers a refresh but a list.
             if !can_ask && !self.refreshing.is_empty() {
                 return Ok(Next::List);
@@ -334,10 +333,10 @@ impl<K: Kept> Follower<K> {
                     }
                 },
                 heard = self.attend() => match heard {
-                    Heard::Farewell => return Ok(Next::Stop),
+                    Interruption::Farewell => return Ok(Next::Stop),
                     // That the server sends what is not looked at any more does no harm for a while.
-                    Heard::Shards { lost: true } => narrow = Some(Instant::now() + NARROWING),
-                    Heard::Shards { lost: false } | Heard::Word => {}
+                    Interruption::Shards { lost: true } => narrow = Some(Instant::now() + NARROWING),
+                    Interruption::Shards { lost: false } | Interruption::Word => {}
                 },
                 (shards, listed) = arrived(arrival) => {
                     self.replica.list(&shards, listed);

@@ -1,12 +1,11 @@
-//! Informers: a copy of the objects of a selection that follows the API server.
+//! Informers: local caches of the objects of a selection.
 //!
-//! One task writes (list, then watch, then list again when the server has forgotten where the watch stood); any number
-//! of readers look at immutable snapshots, and subscribers get each change once and in order, with the cause of the
-//! version and its revision. Whoever subscribes later first gets what is there as additions; whoever is far behind gets
-//! the difference ([`Subscription`]).
+//! One task lists and watches. Readers get immutable snapshots, and subscribers get each change once and in order, with its
+//! cause and revision. A late subscriber first gets the existing objects as additions, and one that falls far behind gets
+//! only the net difference ([`Subscription`]).
 //!
-//! Within a claim ([`Builder::within`]) it has the objects of the shards that are held, and no others: what a worker keeps
-//! in memory is its share. A shard is listed after its claim was written, so its objects are never older than the claim.
+//! With a shard lease ([`Builder::within`]) it caches only the shards that are held, so a worker's memory is proportional
+//! to its share. A shard is listed after its lease was written, so its objects are never older than the lease.
 
 mod cover;
 mod follow;

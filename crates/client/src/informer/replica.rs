@@ -1,5 +1,4 @@
-//! The informer's copy of the objects, and those who are told how it changes. No I/O: the task hands over what it listed
-//! and heard.
+//! An informer's objects and subscribers. No I/O: the task passes in lists and events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +33,7 @@ pub(super) struct Replica<K> {
 
 /// Where a change comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum Origin {
     /// It happened.
     News,
     /// The object was there before the informer looked at its shard, or is there although the informer looks away.
@@ -96,7 +95,7 @@ impl<K: Kept> Replica<K> {
         let gone: Vec<_> = gone.iter().filter_map(|key| self.snapshot.remove(key, &self.store.indexes)).collect();
         self.store.publish(self.snapshot.clone());
         for old in gone {
-            self.tell(Change::Deleted(old.object), Cause::default(), old.revision, Told::Horizon);
+            self.tell(Change::Deleted(old.object), Cause::default(), old.revision, Origin::Horizon);
         }
         true
     }
@@ -139,7 +138,7 @@ impl<K: Kept> Replica<K> {
         self.store.publish(self.snapshot.clone());
         for (change, cause, at) in events {
             let known = before.contains(&self.shard_of(&**change.object()));
-            self.tell(change, cause, at, if known { Told::News } else { Told::Horizon });
+            self.tell(change, cause, at, if known { Origin::News } else { Origin::Horizon });
         }
         self.tell_cover();
     }
@@ -214,7 +213,7 @@ impl<K: Kept> Replica<K> {
         };
         self.store.publish(self.snapshot.clone());
         if let Some(change) = change {
-            self.tell(change, cause, revision, Told::News);
+            self.tell(change, cause, revision, Origin::News);
         }
         self.pass(revision);
     }
@@ -226,7 +225,7 @@ impl<K: Kept> Replica<K> {
         let gone = meta.filter(|meta| deleted && self.cover.is_new(self.shard_of(meta), revision));
         if let Some(old) = gone.and_then(|meta| self.snapshot.remove(&meta.key(), &self.store.indexes)) {
             self.store.publish(self.snapshot.clone());
-            self.tell(Change::Deleted(old.object), raw.cause, revision, Told::News);
+            self.tell(Change::Deleted(old.object), raw.cause, revision, Origin::News);
         }
         self.pass(revision);
     }
@@ -254,11 +253,11 @@ impl<K: Kept> Replica<K> {
         meta
     }
 
-    fn tell(&mut self, change: Change<K>, cause: Cause, revision: i64, told: Told) {
-        let initial = told == Told::Horizon && matches!(change, Change::Added(_));
+    fn tell(&mut self, change: Change<K>, cause: Cause, revision: i64, told: Origin) {
+        let initial = told == Origin::Horizon && matches!(change, Change::Added(_));
         let event = Event { change, cause: cause.over(Hop::Informer), revision, initial };
         self.subscribers.retain(|subscriber| {
-            if told == Told::Horizon && subscriber.news_only() {
+            if told == Origin::Horizon && subscriber.news_only() {
                 subscriber.is_wanted()
             } else {
                 subscriber.send(event.clone())

@@ -1,4 +1,4 @@
-//! One immutable state of an informer's objects. A change makes a new one that shares all but a path of the tree.
+//! An immutable state of an informer's objects. A change copies only one path of the tree.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What readers see of an informer.
+//! The read interface of an informer.
 
 use std::sync::Arc;
 

@@ -1,11 +1,10 @@
-//! What an informer tells a subscriber, and the subscriber has not taken yet.
+//! The queue of changes between an informer and one subscriber.
 //!
-//! The informer waits for nobody. A subscriber that takes what it is told sees every version; of what lies here beyond
-//! [`FULL`] only the difference is kept, object by object, as after a gap that the server has forgotten. So what a
-//! subscriber that hangs costs is bounded by the objects there are and those that it was told of.
+//! The informer never waits. A subscriber that keeps up sees every version. Beyond [`FULL`] queued events, only the net
+//! change of each object is kept, as after a relist, which bounds the memory of a stalled subscriber.
 //!
-//! Who wants news only looks at the informer's store, which is ahead of what is told. Between two looks an object may have
-//! changed back, or come and gone, and of that no difference is left: so it is told that something was left out.
+//! A subscriber that wants only new events reads the informer's store, which is ahead of its queue. An object may have
+//! changed back, or come and gone, without leaving a net change, so that subscriber is notified when events were merged.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

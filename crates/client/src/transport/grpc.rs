@@ -1,4 +1,4 @@
-//! The gRPC door of our API server: fences, causes and progress travel with requests and events.
+//! The gRPC transport, which carries fences, causes and progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,20 +21,20 @@ use crate::config::Config;
 use crate::error::{Error, whole};
 use crate::token::Bearer;
 
-/// An answer larger than this is refused rather than read.
+/// The size limit of a response.
 const MAX_MESSAGE: usize = 256 << 20;
-/// What a call may take when its options do not say.
+/// The timeout of a call whose options specify none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(65);
 
-/// The gRPC door.
+/// The gRPC transport.
 pub(crate) struct Grpc {
-    door: Door,
+    stub: Stub,
     watches: Watches,
 }
 
-/// What opens calls and streams at the door.
+/// Opens calls and streams.
 #[derive(Clone)]
-pub(super) struct Door {
+pub(super) struct Stub {
     channel: Channel,
     endpoint: String,
     bearer: Option<Arc<Bearer>>,
@@ -42,7 +42,7 @@ pub(super) struct Door {
 
 impl std::fmt::Debug for Grpc {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Grpc({})", self.door.endpoint)
+        write!(f, "Grpc({})", self.stub.endpoint)
     }
 }
 
@@ -59,16 +59,16 @@ impl Grpc {
             1 => endpoints[0].connect_lazy(),
             _ => Channel::balance_list(endpoints.into_iter()),
         };
-        Ok(Self::over(Door { channel, endpoint: endpoint.to_owned(), bearer }))
+        Ok(Self::over(Stub { channel, endpoint: endpoint.to_owned(), bearer }))
     }
 
-    /// The same door and connection with another token.
+    /// The same connection with another token.
     pub(crate) fn with_bearer(&self, bearer: Arc<Bearer>) -> Self {
-        Self::over(Door { bearer: Some(bearer), ..self.door.clone() })
+        Self::over(Stub { bearer: Some(bearer), ..self.stub.clone() })
     }
 
-    fn over(door: Door) -> Self {
-        Self { watches: Watches::start(door.clone()), door }
+    fn over(stub: Stub) -> Self {
+        Self { watches: Watches::start(stub.clone()), stub }
     }
 }
 
@@ -101,7 +101,7 @@ fn make_endpoint(config: &Config, address: &str) -> Result<Endpoint, Error> {
     Ok(endpoint)
 }
 
-impl Door {
+impl Stub {
     fn client(&self) -> ResourcesClient<Channel> {
         ResourcesClient::new(self.channel.clone())
             .max_decoding_message_size(MAX_MESSAGE)
@@ -228,8 +228,8 @@ fn limit_of(request: &Request) -> Duration {
 impl Transport for Grpc {
     fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Answer> {
         Box::pin(async move {
-            let message = self.door.request(to_proto(request)?, trace, Some(limit_of(request))).await?;
-            let answer = self.door.client().r#do(message).await.map_err(|s| self.door.failed(&s))?.into_inner();
+            let message = self.stub.request(to_proto(request)?, trace, Some(limit_of(request))).await?;
+            let answer = self.stub.client().r#do(message).await.map_err(|s| self.stub.failed(&s))?.into_inner();
             Ok(Answer {
                 body: answer.body,
                 revision: answer.revision,
@@ -241,10 +241,10 @@ impl Transport for Grpc {
 
     fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Listed> {
         Box::pin(async move {
-            let message = self.door.request(to_proto(request)?, trace, Some(limit_of(request))).await?;
-            let mut chunks = self.door.client().list(message).await.map_err(|s| self.door.failed(&s))?.into_inner();
+            let message = self.stub.request(to_proto(request)?, trace, Some(limit_of(request))).await?;
+            let mut chunks = self.stub.client().list(message).await.map_err(|s| self.stub.failed(&s))?.into_inner();
             let mut listed = Listed::default();
-            while let Some(chunk) = chunks.message().await.map_err(|s| self.door.failed(&s))? {
+            while let Some(chunk) = chunks.message().await.map_err(|s| self.stub.failed(&s))? {
                 listed.items.extend(
                     chunk.items.into_iter().map(|item| Item { object: item.object, cause: cause_of(item.cause) }),
                 );
@@ -255,7 +255,7 @@ impl Transport for Grpc {
                     return Ok(listed);
                 }
             }
-            Err(Error::unreachable(&self.door.endpoint, "the list ended before its last chunk"))
+            Err(Error::unreachable(&self.stub.endpoint, "the list ended before its last chunk"))
         })
     }
 

@@ -1,7 +1,7 @@
-//! All watches of a client on one stream. One task owns the stream; it opens it when the first selection is wanted and
-//! again after it broke, with back-off. A broken stream ends every selection with an error: who watches (an informer)
-//! opens its selection again from the last revision it saw, so nothing is kept here but who listens. A panic ends the
-//! stream and every selection just so, and the task begins anew.
+//! Multiplexes a client's watches on one stream.
+//!
+//! One task opens the stream on demand and reopens it with backoff. When the stream breaks or the task panics, every watch
+//! fails, and its informer resumes from the last revision that it saw.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::{Close, Open, Progress, Request as Ask};
 use trireme_service::tasks::Tasks;
 
-use super::grpc::{Door, cause_of, failure};
+use super::grpc::{Stub, cause_of, failure};
 use super::{RawEvent, RawObject, WatchStream};
 use crate::backoff::Backoff;
 use crate::error::Error;
@@ -70,13 +70,13 @@ impl Drop for Selection {
 
 impl Watches {
     /// The task ends when the handle and every selection are dropped.
-    pub(super) fn start(door: Door) -> Self {
+    pub(super) fn start(stub: Stub) -> Self {
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let receiver = Arc::new(tokio::sync::Mutex::new(receiver));
         // A client may be of no service, so these are tasks of its own.
         Tasks::new(CancellationToken::new()).supervise("watches", move || {
-            let (door, receiver) = (door.clone(), receiver.clone());
-            async move { Owner { door, listeners: HashMap::new() }.run(&mut *receiver.lock().await).await }
+            let (stub, receiver) = (stub.clone(), receiver.clone());
+            async move { Owner { stub, listeners: HashMap::new() }.run(&mut *receiver.lock().await).await }
         });
         Self { commands, next: std::sync::atomic::AtomicU64::new(1) }
     }
@@ -93,7 +93,7 @@ impl Watches {
 }
 
 struct Owner {
-    door: Door,
+    stub: Stub,
     listeners: HashMap<u64, Listener>,
 }
 
@@ -113,7 +113,7 @@ impl Owner {
             let (requests, receiver) = mpsc::channel(REQUESTS);
             // There is room for all that can be waiting.
             let _ = self.handle(first, &requests);
-            match self.door.open_watches(receiver).await {
+            match self.stub.open_watches(receiver).await {
                 Ok(events) => {
                     backoff.reset();
                     match self.serve(events, &requests, commands).await {

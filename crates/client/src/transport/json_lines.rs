@@ -1,4 +1,4 @@
-//! Cuts a body into lines however it was cut into chunks.
+//! Splits a chunked body into lines.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,4 +1,4 @@
-//! The two ways to an API server behind one trait: the gRPC door of ours, and Kubernetes' REST API of any.
+//! The trait shared by the gRPC and REST transports.
 
 use std::future::Future;
 use std::pin::Pin;

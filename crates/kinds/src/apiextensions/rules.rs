@@ -22,7 +22,7 @@ pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
     }
     let mut rules = Rules { wrong: errors.iter().map(|error| error.field.clone()).collect(), ..Rules::default() };
     let declared = Declared::new(props, true, "selfType");
-    rules.node(props, declared.as_ref(), at, &Around { times: Some(1), unmatched: None });
+    rules.node(props, declared.as_ref(), at, &Inherited { times: Some(1), unmatched: None });
     errors.extend(rules.errors);
     if rules.total > MAX_TOTAL {
         let why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
@@ -34,7 +34,7 @@ pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
 
 /// What holds below a node.
 #[derive(Debug, Clone)]
-struct Around {
+struct Inherited {
     /// How often such a value can be in an object, if maps and lists around it are bounded.
     times: Option<u64>,
     /// The first part around it whose old and new values can't be told to belong together.
@@ -53,10 +53,10 @@ struct Rules {
 
 impl Rules {
     /// Rules of the parts come before those of the whole.
-    fn node(&mut self, props: &Props, declared: Option<&Declared>, at: &Path, around: &Around) {
+    fn node(&mut self, props: &Props, declared: Option<&Declared>, at: &Path, around: &Inherited) {
         let times = |each: Option<i64>| around.times.zip(each).map(|(times, each)| times.saturating_mul(bounded(each)));
         if let Some(values) = props.additional() {
-            let around = Around { times: times(props.max_properties), ..around.clone() };
+            let around = Inherited { times: times(props.max_properties), ..around.clone() };
             self.node(values, declared.and_then(Declared::each), &at.child("additionalProperties"), &around);
         }
         for (name, property) in &props.properties {
@@ -72,7 +72,7 @@ impl Rules {
         if let Some(item) = props.item() {
             let is_map = props.list_type.as_deref() == Some("map");
             let unmatched = around.unmatched.clone().or_else(|| (!is_map).then(|| at.clone()));
-            let around = Around { times: times(props.max_items), unmatched };
+            let around = Inherited { times: times(props.max_items), unmatched };
             self.node(item, declared.and_then(Declared::each), &at.child("items"), &around);
         }
         let inside = at.to_string();
@@ -93,7 +93,7 @@ impl Rules {
         }
     }
 
-    fn rule(&mut self, rule: &Rule, declared: &Declared, at: &Path, around: &Around) {
+    fn rule(&mut self, rule: &Rule, declared: &Declared, at: &Path, around: &Inherited) {
         let Some(compiled) = Compiled::new(declared, rule) else { return };
         let invalid = |key: &str, why: &String| field::invalid(&at.child(key), "", why).showing(shown(rule));
         match &compiled.rule {

@@ -11,7 +11,7 @@ const REASONS: [&str; 4] = ["FieldValueDuplicate", "FieldValueForbidden", "Field
 
 /// What holds below a node.
 #[derive(Debug, Clone, Default)]
-struct Around {
+struct Inherited {
     /// It says something of an object's metadata.
     in_metadata: bool,
     /// Why there may be no defaults.
@@ -20,10 +20,10 @@ struct Around {
 
 /// What is wrong with a schema.
 pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
-    node(props, at, true, &Around::default(), errors);
+    node(props, at, true, &Inherited::default(), errors);
 }
 
-fn node(props: &Props, at: &Path, is_root: bool, around: &Around, errors: &mut ErrorList) {
+fn node(props: &Props, at: &Path, is_root: bool, around: &Inherited, errors: &mut ErrorList) {
     openapi(props, at, around, errors);
     if props.unique_items {
         let why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
@@ -81,7 +81,7 @@ fn node(props: &Props, at: &Path, is_root: bool, around: &Around, errors: &mut E
 }
 
 /// Definitions know a part of OpenAPI only.
-fn openapi(props: &Props, at: &Path, around: &Around, errors: &mut ErrorList) {
+fn openapi(props: &Props, at: &Path, around: &Inherited, errors: &mut ErrorList) {
     if !props.ty.is_empty() && !TYPES.contains(&props.ty.as_str()) {
         errors.push(field::not_supported(&at.child("type"), &props.ty, TYPES));
     }

@@ -1,7 +1,7 @@
-//! Reading objects with serde, however deep they may nest.
+//! Deserializes deeply nested objects.
 //!
-//! `serde_json` gives up at 128 levels, and an object may have [`KEPT_DEPTH`]. Whoever reads an object, or something that holds
-//! one, does it through this module: otherwise one user's deep object is unreadable for all.
+//! `serde_json` stops at 128 levels, and an object may have [`KEPT_DEPTH`]. Every reader of objects must use this module,
+//! or one user's deep object would break it for everyone.
 
 use serde::Deserialize;
 use serde_json::Deserializer;

@@ -1,6 +1,6 @@
-//! JSON as Go's `encoding/json` reads it: the same texts pass, and what does not gets the same error.
+//! A JSON parser that accepts and rejects the same texts as Go's `encoding/json`, with the same errors.
 //!
-//! The parser keeps its own stack, so the depth of a body costs memory on the heap only.
+//! It keeps its own stack, so nesting costs only heap memory.
 
 use serde_json::{Map, Number, Value};
 

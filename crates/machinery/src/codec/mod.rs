@@ -1,6 +1,6 @@
-//! Bodies: JSON and YAML in, JSON and YAML out, with the errors that Go's decoders give.
+//! Parses and prints JSON and YAML, with the errors of Go's decoders.
 //!
-//! What is parsed here is any JSON value; whether it fits a kind is [`crate::schema`]'s business.
+//! Any value is accepted here; [`crate::schema`] checks it against a kind.
 
 pub mod deep;
 pub mod json;

@@ -1,4 +1,4 @@
-//! What a plain word in YAML stands for, by the rules of YAML 1.1 that Kubernetes' reader follows.
+//! Resolves plain YAML scalars by the YAML 1.1 rules that Kubernetes follows.
 
 use serde_json::{Number, Value};
 

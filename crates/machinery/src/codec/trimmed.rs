@@ -1,4 +1,4 @@
-//! An object printed without some of its metadata, and without a copy of it.
+//! Serializes an object without some of its metadata, and without copying it.
 
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use serde_json::{Map, Value};

@@ -1,4 +1,4 @@
-//! YAML as Kubernetes reads it: YAML 1.1 words (`yes`, `017`), anchors and merge keys, the first document only.
+//! Parses YAML as Kubernetes does: YAML 1.1 scalars (`yes`, `017`), anchors and merge keys, and only the first document.
 
 use std::collections::HashMap;
 

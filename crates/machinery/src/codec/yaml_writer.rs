@@ -1,4 +1,4 @@
-//! YAML in block style, keys in order, quotes only where a word would be read as something else.
+//! Prints block-style YAML with sorted keys, quoting only ambiguous scalars.
 
 use std::fmt::Write;
 

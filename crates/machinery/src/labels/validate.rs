@@ -1,4 +1,4 @@
-//! Checks of labels and of `LabelSelector` objects.
+//! Validates labels and `LabelSelector` objects.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,4 @@
-//! Server-side apply: an object as its managers want it together
+//! Server-side apply
 //! ([KEP-555](https://github.com/kubernetes/enhancements/tree/master/keps/sig-api-machinery/555-server-side-apply)).
 
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Who makes a request, and what becomes of the managers by an update.
+//! The field manager of a request, and the effect of an update on ownership.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! Whether a configuration fits its type, as far as ownership needs it.
+//! Checks an applied configuration against its type.
 
 use std::collections::HashSet;
 

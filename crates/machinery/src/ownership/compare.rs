@@ -1,4 +1,4 @@
-//! What an update did to an object, field by field.
+//! Finds the fields that an update added, changed and removed.
 
 use serde_json::{Map, Value};
 

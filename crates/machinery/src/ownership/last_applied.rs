@@ -1,4 +1,4 @@
-//! Between client-side and server-side apply: kubectl goes on with either where it ended with the other.
+//! Migrates between client-side and server-side apply, in both directions.
 
 use std::collections::HashSet;
 

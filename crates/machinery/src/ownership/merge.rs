@@ -1,4 +1,4 @@
-//! Objects and the paths in them: which there are, what two objects make together, and an object without some of them.
+//! Lists a value's field paths, merges two values, and removes paths from one.
 
 use std::collections::{BTreeMap, HashMap};
 

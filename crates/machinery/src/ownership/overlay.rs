@@ -1,4 +1,4 @@
-//! What a configuration says, put over an object without a word about who wants it: admission policies change objects so.
+//! Merges a configuration into an object without a field manager, for mutating admission policies.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! What a manager owns. Most managers have nothing to do with a write: what they own is taken apart only where it has.
+//! One manager's field set, parsed lazily because most managers are unaffected by a write.
 
 use std::borrow::Cow;
 

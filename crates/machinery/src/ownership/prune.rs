@@ -1,4 +1,4 @@
-//! Removal by omission: what a manager applied the last time and now no longer goes away, unless somebody else owns it.
+//! Removes the fields that a manager no longer applies, unless another manager owns them.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
-//! Fields that were noted under another schema: who owned a part of a list or map that is atomic now owns all of it
-//! (structured-merge-diff, `ReconcileFieldSetWithSchema`). The other way round nothing has to be done.
+//! Updates field sets after a schema change: the owner of part of a list or map that became atomic owns all of it
+//! (structured-merge-diff, `ReconcileFieldSetWithSchema`). The opposite change needs no update.
 
 use serde_json::Value;
 

@@ -1,6 +1,6 @@
-//! Who owns the replicas of an object owns those of its Scale, and the other way round (apimachinery, `ScaleHandler`).
+//! Maps ownership of an object's replicas to its Scale and back (apimachinery, `ScaleHandler`).
 //!
-//! `replicas` answers the path of an object's replicas in an `apiVersion`; no path where that version has none.
+//! `replicas` returns the path of the replicas field in an `apiVersion`, if that version has one.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! What of a value has owners of its own, by its type.
+//! Determines from a type which parts of a value can be owned separately.
 
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
-//! Managers that wrote in different versions of a kind.
+//! Managers that wrote different versions of a kind.
 //!
-//! A field may have another path in each version, so a manager's fields are never converted. The objects are, and what a write
-//! means to a manager is found in that manager's version (structured-merge-diff, `merge.Updater`).
+//! A field's path may differ between versions, so field sets are never converted. The objects are converted instead, and a
+//! write is compared in each manager's version (structured-merge-diff, `merge.Updater`).
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! JSON patch: a list of operations, applied one after the other or not at all.
+//! JSON Patch: a list of operations, applied atomically.
 
 use serde_json::Value;
 
@@ -105,7 +105,7 @@ impl Operation {
             "" => self.value() == *object,
             path => {
                 let missing = || format!("test operation does not apply: is missing path: {path}: {MISSING}");
-                let place = Place::find(object, path).ok_or_else(missing).map_err(Error::PatchApply)?;
+                let place = Location::find(object, path).ok_or_else(missing).map_err(Error::PatchApply)?;
                 let unfit = |why| Error::PatchApply(format!("error in test for path: '{path}': {why}"));
                 *place.get().map_err(unfit)? == self.value()
             }
@@ -119,7 +119,7 @@ impl Operation {
         match op {
             "add" | "remove" => {
                 let path = self.path(op)?;
-                let place = Place::find(object, path).ok_or_else(|| missing("path", &format!("\"{path}\"")))?;
+                let place = Location::find(object, path).ok_or_else(|| missing("path", &format!("\"{path}\"")))?;
                 let done = if op == "add" { place.add(self.value()) } else { place.remove().map(drop) };
                 done.map_err(|why| format!("error in {op} for path: '{path}': {why}"))
             }
@@ -130,25 +130,25 @@ impl Operation {
                 }
                 ("", _) => Err("replace operation value must be object or array".to_owned()),
                 (path, value) => {
-                    let place = Place::find(object, path).ok_or_else(|| missing("path", path))?;
+                    let place = Location::find(object, path).ok_or_else(|| missing("path", path))?;
                     place.replace(value).map_err(|_| missing("key", path))
                 }
             },
             "move" => {
                 let from = self.from(op)?;
-                let place = Place::find(object, from).ok_or_else(|| missing("from path", from))?;
+                let place = Location::find(object, from).ok_or_else(|| missing("from path", from))?;
                 let step = place.step.clone();
                 let moved = place.remove().map_err(|why| format!("error in move for path: '{step}': {why}"))?;
                 let path = self.path(op)?;
-                let place = Place::find(object, path).ok_or_else(|| missing("destination path", path))?;
+                let place = Location::find(object, path).ok_or_else(|| missing("destination path", path))?;
                 place.add(moved).map_err(|why| format!("error in move for path: '{path}': {why}"))
             }
             "copy" => {
                 let from = self.from(op)?;
-                let place = Place::find(object, from).ok_or_else(|| missing("from path", from))?;
+                let place = Location::find(object, from).ok_or_else(|| missing("from path", from))?;
                 let copy = place.get().map_err(|why| format!("error in copy for from: '{from}': {why}"))?.clone();
                 let path = self.path(op)?;
-                let place = Place::find(object, path).ok_or_else(|| missing("destination path", path))?;
+                let place = Location::find(object, path).ok_or_else(|| missing("destination path", path))?;
                 *copied += copy.to_string().len();
                 if *copied > MAX_COPIED {
                     return Err(format!(
@@ -216,7 +216,7 @@ fn depth(value: &Value) -> usize {
 }
 
 /// Where a path leads.
-struct Place<'a> {
+struct Location<'a> {
     /// A list or a map.
     holder: &'a mut Value,
     /// The index or the key in it.
@@ -225,7 +225,7 @@ struct Place<'a> {
 
 // === impl Place ===
 
-impl<'a> Place<'a> {
+impl<'a> Location<'a> {
     /// None if there is nothing that could hold what `path` names.
     fn find(object: &'a mut Value, path: &str) -> Option<Self> {
         let (above, last) = path.rsplit_once('/')?;

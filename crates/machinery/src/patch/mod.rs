@@ -1,7 +1,6 @@
-//! Patches of objects: JSON patch (RFC 6902), merge patch (RFC 7386) and Kubernetes' strategic merge patch.
+//! JSON Patch (RFC 6902), JSON Merge Patch (RFC 7386) and Kubernetes' strategic merge patch.
 //!
-//! Each is a function of two values. A patch that has not the form of one is refused with
-//! [`Error::PatchForm`](crate::Error::PatchForm) (400), one that does not fit this object with
+//! A malformed patch fails with [`Error::PatchForm`](crate::Error::PatchForm) (400), and one that does not apply with
 //! [`Error::PatchApply`](crate::Error::PatchApply) (422); see [`status`].
 
 pub mod json;

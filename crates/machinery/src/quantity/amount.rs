@@ -1,7 +1,6 @@
-//! The number inside a quantity: `value × 10^scale`, in 64 bits while it fits and in big integers when not.
+//! A quantity's number: `value × 10^scale`, in 64 bits if it fits and as a big integer otherwise.
 //!
-//! Which of the two holds a number can be seen from outside (it decides rounding and overflow), so the rules of when
-//! one becomes the other are Kubernetes'.
+//! The representation affects rounding and overflow, so it changes by the same rules as in Kubernetes.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! Reading a quantity's text.
+//! Parses quantities.
 
 use num_bigint::BigInt;
 

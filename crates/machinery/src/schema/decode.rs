@@ -1,9 +1,8 @@
-//! Decoding, as Go's `encoding/json` and the API server's serializer do it.
+//! Decodes objects as Go's `encoding/json` and the API server's serializer do.
 //!
-//! [`normalise`] turns what a client sent into what the API server would encode after having decoded it: unknown fields
-//! and nulls are gone, empty values stand where Go's encoder writes them and only there, quantities and times are
-//! canonical. What does not fit the schema is refused in Go's words. [`restore`] does the same to an object that was put
-//! together.
+//! [`normalise`] turns a request body into what kube-apiserver would encode after decoding it: unknown fields and nulls are
+//! dropped, empty values appear exactly where Go's encoder writes them, and quantities and times are canonical. A value
+//! that does not fit the schema is rejected with Go's message. [`restore`] does the same for an object built in code.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

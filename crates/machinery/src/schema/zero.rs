@@ -1,4 +1,4 @@
-//! What a field holds that nobody set, and whether it is then answered: facts of Go's encoder.
+//! The zero value of an unset field, and whether Go's encoder emits it.
 
 use serde_json::{Map, Value};
 

@@ -1,8 +1,8 @@
-//! Which objects a client wants to see, by their hashes: the `shardSelector` of lists and watches (KEP-5866).
+//! The `shardSelector` of lists and watches (KEP-5866).
 //!
-//! Kubernetes has `shardRange(object.metadata.uid, '0x…', '0x…')` and the same over `object.metadata.namespace`, both over
-//! plain FNV-1a. The shards of our workers are ranges of another hash and are asked for by a function of our own,
-//! `namespaceRange('0x…', '0x…')`. Ranges are joined by `||`, and all are over the same thing.
+//! Kubernetes has `shardRange(object.metadata.uid, '0x…', '0x…')` and the same for `object.metadata.namespace`, both with
+//! plain FNV-1a. The workers' shards use another hash, selected by the Trireme-specific `namespaceRange('0x…', '0x…')`.
+//! Ranges are joined by `||`, and must all be of one kind.
 
 use std::fmt;
 use std::str::FromStr;

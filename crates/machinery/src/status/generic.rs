@@ -1,4 +1,4 @@
-//! What a client makes of an answer that is not a Status.
+//! Builds a Status from a response that is not one.
 
 use super::{Cause, Reason, Status, cause};
 use crate::go;

@@ -1,9 +1,6 @@
-//! `Status`: the answer to a request that was refused, and the error type of every API call.
+//! `Status`: the response to a failed request, and the error type of every API call.
 //!
-//! - here: the object, and what its readers ask it.
-//! - [`Reason`] and [`cause`]: the machine's words.
-//! - `refusals`: the answers of the API server; `generic`: what a client makes of other answers. Both speak Kubernetes'
-//!   words, so that clients which look at messages find what they know.
+//! Its constructors use Kubernetes' reasons and messages, which clients match on.
 
 pub mod cause;
 mod generic;

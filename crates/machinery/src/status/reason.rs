@@ -1,4 +1,4 @@
-//! The machine's word for why a request failed.
+//! The machine-readable reason of a failure.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The answers of the API server, each by its name, in Kubernetes' words.
+//! Constructors for the API server's errors.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! Lets callers of a component's pages in as upstream does: a client certificate, a front proxy or a bearer token says who
-//! they are, or nothing does; the API server says what they may.
+//! Protects a component's endpoints as upstream does. A client certificate, a front proxy or a bearer token identifies the
+//! caller, and the API server authorizes the request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The headers in which a front proxy says who asks.
+//! The headers in which a front proxy passes the user.
 
 use percent_encoding::percent_decode_str;
 

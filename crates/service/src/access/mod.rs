@@ -1,6 +1,7 @@
-//! Who calls a component's own port, and may they? The API server is asked, as Kubernetes' components do.
+//! Delegated authentication and authorization for a component's own port.
 //!
-//! [`Access`] asks and remembers the answers for a while; [`Guard`] lets callers of the [pages](crate::pages) in by them.
+//! [`Access`] sends reviews to the API server and caches the results. [`Guard`] applies them to the
+//! [endpoints](crate::pages).
 
 mod args;
 mod guard;
@@ -22,7 +23,7 @@ pub use guard::Guard;
 pub use headers::{IdentityHeaders, decode_extra_key, strip_prefix_ignore_case};
 
 /// How long the API server may take for an answer, as upstream's default.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Beyond this the answers are forgotten: whoever sends random tokens fills nobody's memory.
 const REMEMBERED: usize = 1024;
 /// Answers about paths that are longer are not remembered, as by upstream: any caller chooses his path.
@@ -95,11 +96,11 @@ pub struct Access {
     tokens: Option<Arc<dyn Reviews>>,
     rights: Option<Arc<dyn Reviews>>,
     lives: Lives,
-    memory: Arc<Mutex<Memory>>,
+    memory: Arc<Mutex<ReviewCache>>,
 }
 
 #[derive(Default)]
-struct Memory {
+struct ReviewCache {
     tokens: HashMap<[u8; 32], (Instant, Option<Caller>)>,
     answers: HashMap<(Caller, Wish), (Instant, bool)>,
 }
@@ -207,8 +208,8 @@ impl Access {
 }
 
 async fn in_time<T>(answer: Answer<'_, T>) -> Result<T, String> {
-    let late = |_| Err(format!("the API server gave no answer in {PATIENCE:?}"));
-    tokio::time::timeout(PATIENCE, answer).await.unwrap_or_else(late)
+    let late = |_| Err(format!("the API server gave no answer in {TIMEOUT:?}"));
+    tokio::time::timeout(TIMEOUT, answer).await.unwrap_or_else(late)
 }
 
 fn keep<K: Eq + Hash, V>(memory: &mut HashMap<K, (Instant, V)>, key: K, value: V) {

@@ -1,4 +1,4 @@
-//! Certificate authorities: whom a server or a client believes.
+//! The CAs that a server or a client trusts.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

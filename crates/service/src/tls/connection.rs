@@ -1,4 +1,4 @@
-//! TLS under tonic, with our own rustls configurations: a server's incoming connections and a client's channel.
+//! TLS for tonic servers and channels, with custom rustls configurations.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! HTTPS under hyper's client, with our own rustls configurations.
+//! An HTTPS connector for hyper, with custom rustls configurations.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! TLS for servers and clients: identities and authorities from files that are read again when they change.
+//! TLS for servers and clients, with certificates and CAs that are reloaded when their files change.
 
 mod authorities;
 mod connection;

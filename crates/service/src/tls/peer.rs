@@ -1,4 +1,4 @@
-//! Who a certificate says its holder is.
+//! The identity in a peer's certificate.
 
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest as _, Sha256};

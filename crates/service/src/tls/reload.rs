@@ -1,4 +1,4 @@
-//! A value made from files, made again when they change.
+//! A value that is rebuilt when its files change.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

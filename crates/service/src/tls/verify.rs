@@ -1,4 +1,4 @@
-//! What rustls asks about certificates. Whose are believed differs; that their keys signed the handshake is checked alike.
+//! Certificate verifiers for rustls. They differ in what they trust, and all verify the handshake's signature.
 
 use std::fmt;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseActFutu
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use trireme_service::actor::{self, ActorError, Address, Limits};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 #[derive(Default)]
 struct Counts {
@@ -105,7 +105,7 @@ async fn a_panic_costs_the_message_not_the_actor() {
     for _ in 0..5 {
         assert_eq!(address.send(Panic).await, Err(ActorError::Restarted));
     }
-    assert_eq!(timeout(PATIENCE, address.send(Add(1))).await.unwrap(), Ok(1));
+    assert_eq!(timeout(TIMEOUT, address.send(Add(1))).await.unwrap(), Ok(1));
     assert_eq!(counts.made.load(Ordering::SeqCst), 7);
 }
 
@@ -118,7 +118,7 @@ async fn a_future_in_flight_is_lost_with_its_actor() {
     });
     poll::holds("the future is in flight", || counts.slow.load(Ordering::SeqCst) == 1).await.unwrap();
     assert_eq!(address.send(Panic).await, Err(ActorError::Restarted));
-    assert_eq!(timeout(PATIENCE, waiting).await.unwrap().unwrap(), Err(ActorError::Restarted));
+    assert_eq!(timeout(TIMEOUT, waiting).await.unwrap().unwrap(), Err(ActorError::Restarted));
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn a_mailbox_is_bounded() {
         async move { address.send(Add(1)).await }
     });
     counts.gate.notify_one();
-    assert_eq!(timeout(PATIENCE, waiting).await.unwrap().unwrap(), Ok(5));
+    assert_eq!(timeout(TIMEOUT, waiting).await.unwrap().unwrap(), Ok(5));
     assert_eq!(taken, 4);
 }
 
@@ -146,7 +146,7 @@ async fn a_stopped_actor_says_so() {
     let (address, counts) = counter(Limits::default());
     address.send(Add(1)).await.unwrap();
     address.stop();
-    timeout(PATIENCE, address.stopped()).await.unwrap();
+    timeout(TIMEOUT, address.stopped()).await.unwrap();
     assert_eq!(address.send(Add(1)).await, Err(ActorError::Stopped));
     assert_eq!(address.try_send(Add(1)), Err(ActorError::Stopped));
     assert_eq!((counts.made.load(Ordering::SeqCst), counts.stopped.load(Ordering::SeqCst)), (1, 1));

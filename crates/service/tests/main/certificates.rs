@@ -8,7 +8,7 @@ use tokio_stream::StreamExt as _;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use trireme_service::tls::{self, ALPN_H2, Authorities, ClientAuth, Identity};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 pub(crate) struct Ca {
     pub(crate) pem: String,
@@ -131,7 +131,7 @@ async fn new_files_are_taken_without_a_restart() {
     assert_eq!(ask(&address, &old.authorities(), Some(&old_client)).await.code(), tonic::Code::PermissionDenied);
 
     write(&new);
-    poll::found("the new certificate is taken", PATIENCE, async || {
+    poll::found("the new certificate is taken", TIMEOUT, async || {
         let answer = ask(&address, &new.authorities(), Some(&new_client)).await;
         (answer.code() == tonic::Code::PermissionDenied).then_some(())
     })

@@ -5,7 +5,7 @@ use tokio::net::TcpStream;
 use trireme_service::health::Scope;
 use trireme_service::tls::{self, ALPN_HTTP, ClientAuth};
 use trireme_service::{CommonArgs, Context, pages};
-use trireme_testkit::poll::PATIENCE;
+use trireme_testkit::poll::TIMEOUT;
 
 use crate::certificates::Ca;
 
@@ -48,7 +48,7 @@ async fn plain() {
     assert!(taken.serve_pages("0", None).await.unwrap().is_none());
 
     context.shutdown.cancel();
-    assert!(context.tasks.finish(PATIENCE).await.is_empty());
+    assert!(context.tasks.finish(TIMEOUT).await.is_empty());
     assert!(TcpStream::connect(address).await.is_err());
 }
 

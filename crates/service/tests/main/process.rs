@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use trireme_service::tasks::OnPanic;
 use trireme_service::{CommonArgs, Context, Harness};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 const CHILD: &str = "TRIREME_SERVICE_TEST";
 /// How long a service may take to end before it is given up, if the test is about that.
@@ -26,7 +26,7 @@ impl Service {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        poll::until(kind, PATIENCE, || ready.exists().then_some(()).context("it does not start")).unwrap();
+        poll::until(kind, TIMEOUT, || ready.exists().then_some(()).context("it does not start")).unwrap();
         Self(child)
     }
 
@@ -36,7 +36,7 @@ impl Service {
 
     /// Waits for its end; its own assertions must have held.
     fn end(mut self) {
-        let status = poll::until("the child", PATIENCE, || self.0.try_wait()?.context("it does not end")).unwrap();
+        let status = poll::until("the child", TIMEOUT, || self.0.try_wait()?.context("it does not end")).unwrap();
         assert!(status.success(), "{status}");
     }
 }
@@ -56,7 +56,7 @@ fn child() {
     let (kind, ready) = child.split_once(':').unwrap();
     let (kind, ready) = (kind.to_owned(), ready.to_owned());
     // Only what is to be given up ever is while a test waits.
-    let limit = if kind == "stubborn" { LIMIT } else { PATIENCE * 10 };
+    let limit = if kind == "stubborn" { LIMIT } else { TIMEOUT * 10 };
     let args = CommonArgs { shutdown_timeout: limit, ..CommonArgs::default() };
     let fails = matches!(kind.as_str(), "failing" | "panicking");
     let code = Harness::new("test", args).run(|context: Context| async move {

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::time::timeout;
 use trireme_service::CancellationToken;
 use trireme_service::tasks::{OnPanic, Tasks};
-use trireme_testkit::poll::PATIENCE;
+use trireme_testkit::poll::TIMEOUT;
 
 #[tokio::test]
 async fn a_panic_is_logged_or_ends_the_service() {
     let tasks = Tasks::new(CancellationToken::new());
     tasks.spawn("spare", OnPanic::Log, async { panic!("not needed") });
     tasks.spawn("needed", OnPanic::Shutdown, async { panic!("can't go on") });
-    timeout(PATIENCE, tasks.shutdown().cancelled()).await.unwrap();
-    assert!(tasks.finish(PATIENCE).await.is_empty());
+    timeout(TIMEOUT, tasks.shutdown().cancelled()).await.unwrap();
+    assert!(tasks.finish(TIMEOUT).await.is_empty());
     assert_eq!(tasks.failure().as_deref(), Some("task needed panicked: can't go on"));
 }
 
@@ -27,7 +27,7 @@ async fn a_supervised_task_is_made_again_until_it_returns() {
         let count = count.fetch_add(1, Ordering::SeqCst);
         async move { assert!(count >= 3, "fall {count}") }
     });
-    assert!(tasks.finish(PATIENCE).await.is_empty());
+    assert!(tasks.finish(TIMEOUT).await.is_empty());
     assert_eq!(made.load(Ordering::SeqCst), 4);
     assert_eq!(tasks.failure(), None);
 }
@@ -38,5 +38,5 @@ async fn what_does_not_end_is_named() {
     tasks.spawn("stubborn", OnPanic::Log, std::future::pending());
     tasks.spawn_until_shutdown("obedient", OnPanic::Log, std::future::pending());
     tasks.shutdown().cancel();
-    assert_eq!(tasks.finish(PATIENCE).await, ["stubborn"]);
+    assert_eq!(tasks.finish(TIMEOUT).await, ["stubborn"]);
 }

@@ -27,7 +27,7 @@ pub(crate) struct Signing {
     pub(crate) longest: Duration,
 }
 
-struct Signs {
+struct CsrSigner {
     client: Client,
     requests: Store<CertificateSigningRequest>,
     clock: Clock,
@@ -39,12 +39,12 @@ pub(crate) fn controller(cluster: &Cluster, signing: Signing) -> (Controller, Ar
     let requests = cluster.signing_requests();
     let controller = cluster.leading(NAME).watch(&requests, |request| vec![request.key()]);
     let reconciler =
-        Signs { client: cluster.client.clone(), requests: requests.store(), clock: cluster.clock.clone(), signing };
+        CsrSigner { client: cluster.client.clone(), requests: requests.store(), clock: cluster.clock.clone(), signing };
     (controller, Arc::new(reconciler))
 }
 
 #[async_trait::async_trait]
-impl Reconciler for Signs {
+impl Reconciler for CsrSigner {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(request) = self.requests.get(key) else { return Ok(Action::Done) };
         let is_wanted = condition(&request, APPROVED).is_some() && condition(&request, FAILED).is_none();
@@ -56,7 +56,7 @@ impl Reconciler for Signs {
     }
 }
 
-impl Signs {
+impl CsrSigner {
     /// The request with its certificate, or with why it gets none.
     fn answer(
         &self,

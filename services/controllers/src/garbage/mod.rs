@@ -31,10 +31,10 @@ const NAME: &str = "garbage-collector";
 /// How often the server is asked for its resources.
 const DISCOVERY: Duration = Duration::from_secs(30);
 /// A resource that cannot be listed (its own server is down, its conversion fails) is waited for so long, as upstream does.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// And so long when the collector begins anew, with all that it knew: the definition of what is new may be gone already, or
 /// its conversion be broken, and no other garbage is to wait for that.
-const PATIENCE_ANEW: Duration = Duration::from_secs(3);
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until dropped.
 pub(crate) async fn run(cluster: Cluster, workers: usize) {
@@ -43,7 +43,7 @@ pub(crate) async fn run(cluster: Cluster, workers: usize) {
     let mut served = served::first(&cluster.client, "garbage collector").await.resources;
     loop {
         let next = Graph::new(&cluster, &served, graph.as_ref());
-        let patience = if graph.is_none() { PATIENCE } else { PATIENCE_ANEW };
+        let patience = if graph.is_none() { TIMEOUT } else { RESYNC_TIMEOUT };
         let (controller, collector) = controller(&cluster, &next, &events, patience);
         graph = Some(next);
         tokio::select! {

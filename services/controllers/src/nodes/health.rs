@@ -24,14 +24,14 @@ pub(super) struct Health {
 
 /// The signs of a node as they are now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Signs {
+pub(super) struct Heartbeats {
     /// `lastHeartbeatTime` of its Ready condition.
     pub(super) heartbeat: Option<Timestamp>,
     /// `renewTime` of its Lease.
     pub(super) renewed: Option<Timestamp>,
 }
 
-impl Signs {
+impl Heartbeats {
     pub(super) fn of(node: &Node, renewed: Option<Timestamp>) -> Self {
         let ready = conditions::of_node(node, "Ready");
         Self { heartbeat: ready.and_then(|c| c.last_heartbeat_time.as_ref()).map(|t| t.0), renewed }
@@ -39,7 +39,7 @@ impl Signs {
 }
 
 impl Health {
-    pub(super) fn new(uid: &str, signs: Signs, now: Instant) -> Self {
+    pub(super) fn new(uid: &str, signs: Heartbeats, now: Instant) -> Self {
         Self { uid: uid.to_owned(), heartbeat: signs.heartbeat, renewed: signs.renewed, last_sign: now }
     }
 
@@ -49,7 +49,7 @@ impl Health {
     }
 
     /// Notes what is seen now; says how long ago the last sign came.
-    pub(super) fn see(&mut self, signs: Signs, now: Instant) -> Duration {
+    pub(super) fn see(&mut self, signs: Heartbeats, now: Instant) -> Duration {
         let renewed = signs.renewed > self.renewed;
         if signs.heartbeat != self.heartbeat || renewed {
             self.last_sign = now;
@@ -109,13 +109,13 @@ mod tests {
     fn signs_of_life_count_from_when_they_are_seen() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        let mut health = Health::new("u", Signs { heartbeat: at(1), renewed: at(1) }, start);
-        assert_eq!(health.see(Signs { heartbeat: at(1), renewed: at(1) }, after(30)), Duration::from_secs(30));
-        assert_eq!(health.see(Signs { heartbeat: at(1), renewed: at(5) }, after(31)), Duration::ZERO);
-        assert_eq!(health.see(Signs { heartbeat: at(1), renewed: at(5) }, after(41)), Duration::from_secs(10));
+        let mut health = Health::new("u", Heartbeats { heartbeat: at(1), renewed: at(1) }, start);
+        assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(1) }, after(30)), Duration::from_secs(30));
+        assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(31)), Duration::ZERO);
+        assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(41)), Duration::from_secs(10));
         // An older Lease (a restored backup) is no sign; another heartbeat is.
-        assert_eq!(health.see(Signs { heartbeat: at(1), renewed: at(4) }, after(42)), Duration::from_secs(11));
-        assert_eq!(health.see(Signs { heartbeat: at(0), renewed: at(4) }, after(43)), Duration::ZERO);
+        assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(4) }, after(42)), Duration::from_secs(11));
+        assert_eq!(health.see(Heartbeats { heartbeat: at(0), renewed: at(4) }, after(43)), Duration::ZERO);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use trireme_client::{
     Reconciler, Store,
 };
 
-use super::health::{self, Signs};
+use super::health::{self, Heartbeats};
 use super::seen::Seen;
 use super::taints;
 use super::zones::Rates;
@@ -93,7 +93,7 @@ impl Nodes {
     /// No sign of life for longer than its grace, as far as the informers know.
     fn is_silent(&self, node: &Arc<Node>) -> bool {
         let name = node.key().name;
-        let signs = Signs::of(node, self.renewed(&name));
+        let signs = Heartbeats::of(node, self.renewed(&name));
         let Some(silence) = self.seen.lock().look(node, signs, Instant::now()) else {
             tell_event(&self.events, node, "RegisteredNode", &format!("Registered Node {name} in Controller"));
             return false;
@@ -109,7 +109,7 @@ impl Nodes {
             seen.unanswered();
         }
         let renewed = lease?.and_then(|l| l.spec?.renew_time).map(|t| t.0);
-        Ok(seen.answered(node, Signs::of(node, renewed), Instant::now()))
+        Ok(seen.answered(node, Heartbeats::of(node, renewed), Instant::now()))
     }
 
     async fn mark_unknown(&self, node: Arc<Node>) -> Result<Arc<Node>, Error> {

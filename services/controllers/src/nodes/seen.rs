@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 use tokio::time::Instant;
 use trireme_client::Object;
 
-use super::health::{Health, Signs};
+use super::health::{Health, Heartbeats};
 use super::taints::{self, Eviction};
 use super::zones::{self, Limits, Rates, Turn, Zones};
 
@@ -39,7 +39,7 @@ impl Seen {
     }
 
     /// Looks at a node: for how long it has been silent, `None` if it was not known.
-    pub(super) fn look(&mut self, node: &Arc<Node>, signs: Signs, now: Instant) -> Option<Duration> {
+    pub(super) fn look(&mut self, node: &Arc<Node>, signs: Heartbeats, now: Instant) -> Option<Duration> {
         let before = self.looked.replace(now);
         if before.is_some_and(|before| now.saturating_duration_since(before) > self.period * 2) {
             self.excuse(now);
@@ -62,7 +62,7 @@ impl Seen {
     }
 
     /// It answered, with these signs of the node. Whether that is to be taken for dead.
-    pub(super) fn answered(&mut self, node: &Node, signs: Signs, now: Instant) -> bool {
+    pub(super) fn answered(&mut self, node: &Node, signs: Heartbeats, now: Instant) -> bool {
         if std::mem::take(&mut self.cut_off) {
             self.excuse(now);
         }
@@ -125,8 +125,8 @@ mod tests {
         Arc::new(serde_json::from_value(json!({"metadata": {"name": name, "uid": name}, "status": status})).unwrap())
     }
 
-    fn renewed(second: i64) -> Signs {
-        Signs { heartbeat: None, renewed: Timestamp::from_second(second).ok() }
+    fn renewed(second: i64) -> Heartbeats {
+        Heartbeats { heartbeat: None, renewed: Timestamp::from_second(second).ok() }
     }
 
     fn seen() -> Seen {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     /// Looks every period from one second to another; whether the node was silent for longer than its grace.
-    fn looks(seen: &mut Seen, start: Instant, seconds: std::ops::Range<u64>, signs: Signs) -> bool {
+    fn looks(seen: &mut Seen, start: Instant, seconds: std::ops::Range<u64>, signs: Heartbeats) -> bool {
         let node = node("n", "True");
         seconds.step_by(5).any(|at| seen.look(&node, signs, start + Duration::from_secs(at)).is_some_and(|s| s > GRACE))
     }

@@ -35,7 +35,7 @@ const UNDER_WAY: Duration = Duration::from_millis(500);
 /// Where there is never such a pause, usage is given back after this time all the same.
 const LONGEST: Duration = Duration::from_secs(5);
 /// A resource that cannot be listed is waited for so long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs until dropped.
 pub(crate) async fn run(cluster: Cluster, workers: usize) {
@@ -52,7 +52,7 @@ pub(crate) async fn run(cluster: Cluster, workers: usize) {
 }
 
 fn controller(cluster: &Cluster, quotas: &Informer<Noted>, sources: &Sources) -> (Controller, Arc<dyn Reconciler>) {
-    let mut controller = cluster.controller(NAME).patience(PATIENCE).watch(quotas, |quota| vec![quota.key()]);
+    let mut controller = cluster.controller(NAME).patience(TIMEOUT).watch(quotas, |quota| vec![quota.key()]);
     let period = cluster.config.resource_quota_sync_period;
     if !period.is_zero() {
         controller = controller.resync(period);

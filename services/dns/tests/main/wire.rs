@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use trireme_dns::forward::{Forwarder, Upstreams};
 use trireme_dns::server::Names;
 use trireme_dns::zone::PodNames;
-use trireme_testkit::poll::PATIENCE;
+use trireme_testkit::poll::TIMEOUT;
 
 use crate::objects::zone;
 
@@ -102,14 +102,14 @@ impl Stage {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         socket.send_to(&question.to_vec().unwrap(), self.address).await.unwrap();
         let mut buffer = [0; 4096];
-        let length = timeout(PATIENCE, socket.recv(&mut buffer)).await.expect("an answer").unwrap();
+        let length = timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("an answer").unwrap();
         Message::from_vec(&buffer[..length]).unwrap()
     }
 
     async fn tcp(&self, question: &Message) -> Message {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         write(&mut stream, &question.to_vec().unwrap()).await;
-        Message::from_vec(&timeout(PATIENCE, read(&mut stream)).await.expect("an answer")).unwrap()
+        Message::from_vec(&timeout(TIMEOUT, read(&mut stream)).await.expect("an answer")).unwrap()
     }
 
     async fn ask(&self, name: &str, kind: RecordType) -> Message {
@@ -227,5 +227,5 @@ async fn what_is_not_served() {
     future.edns = Some(edns);
     // Of the two names that this number has the decoder knows the other one.
     assert_eq!(u16::from(stage.udp(&future).await.metadata.response_code), u16::from(ResponseCode::BADVERS));
-    timeout(PATIENCE, stage.server.shutdown_gracefully()).await.expect("it ends").unwrap();
+    timeout(TIMEOUT, stage.server.shutdown_gracefully()).await.expect("it ends").unwrap();
 }

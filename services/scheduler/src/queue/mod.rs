@@ -52,7 +52,7 @@ type ActiveKey = (Reverse<i32>, Instant, u64);
 type TimeKey = (Instant, Reverse<i32>, u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Location {
     Active(ActiveKey),
     Backoff(TimeKey),
     /// Backing off and never tried early: after an error, or after [`Queue::look_again`].
@@ -63,7 +63,7 @@ enum Place {
 
 /// What has happened to a Pod since it was popped.
 #[derive(Debug)]
-enum Meanwhile {
+enum SincePopped {
     Nothing,
     Changed(Arc<PodInfo>),
     /// It was deleted or bound, or is terminating, so it is not requeued.
@@ -73,7 +73,7 @@ enum Meanwhile {
 #[derive(Debug)]
 struct Entry {
     waiting: Waiting,
-    place: Place,
+    place: Location,
 }
 
 /// The Pods that wait for a node.
@@ -87,7 +87,7 @@ pub struct Queue {
     /// Ordered by when they were parked.
     parked: BTreeMap<TimeKey, String>,
     /// Pods that were popped and are neither requeued nor done.
-    in_flight: HashMap<String, Meanwhile>,
+    in_flight: HashMap<String, SincePopped>,
     numbers: u64,
     /// The origin of the backoff windows.
     beginning: Option<Instant>,
@@ -142,17 +142,17 @@ impl Queue {
         let old = std::mem::replace(&mut entry.waiting.pod, pod);
         let new = entry.waiting.pod.clone();
         match entry.place {
-            Place::Gated => {
+            Location::Gated => {
                 entry.waiting.wakes = wakes;
                 entry.waiting.queued = now;
                 self.put(entry.waiting);
             }
-            Place::Parked(_) if helps(&entry.waiting.plugins, &old, &new) => {
+            Location::Parked(_) if helps(&entry.waiting.plugins, &old, &new) => {
                 entry.waiting.wakes.merge(wakes);
                 self.wake(entry.waiting, now);
             }
             place => {
-                if matches!(place, Place::Active(_)) {
+                if matches!(place, Location::Active(_)) {
                     entry.waiting.wakes.merge(wakes);
                 }
                 self.insert(entry.waiting, place);
@@ -163,7 +163,7 @@ impl Queue {
     /// Records a new version of a popped Pod, to be used if it is requeued. Returns false if the Pod is not in flight.
     pub fn changed_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
         let Some(meanwhile) = self.in_flight.get_mut(pod.uid()) else { return false };
-        *meanwhile = Meanwhile::Changed(pod.clone());
+        *meanwhile = SincePopped::Changed(pod.clone());
         true
     }
 
@@ -171,7 +171,7 @@ impl Queue {
     pub fn remove(&mut self, uid: &str) {
         self.take(uid);
         if let Some(meanwhile) = self.in_flight.get_mut(uid) {
-            *meanwhile = Meanwhile::Gone;
+            *meanwhile = SincePopped::Gone;
         }
     }
 
@@ -182,7 +182,7 @@ impl Queue {
         let mut waiting = self.take(&uid)?.waiting;
         waiting.attempts += 1;
         waiting.last_attempt = Some(now);
-        self.in_flight.insert(uid, Meanwhile::Nothing);
+        self.in_flight.insert(uid, SincePopped::Nothing);
         Some(waiting)
     }
 
@@ -195,7 +195,7 @@ impl Queue {
             self.put(waiting);
         } else {
             let key = (now, Reverse(waiting.pod.priority()), self.number());
-            self.insert(waiting, Place::Parked(key));
+            self.insert(waiting, Location::Parked(key));
         }
     }
 
@@ -206,7 +206,7 @@ impl Queue {
         waiting.plugins.clear();
         let pod = waiting.pod.clone();
         let key = self.time_key(&waiting, now);
-        self.insert(waiting, Place::Errored(key));
+        self.insert(waiting, Location::Errored(key));
         Some(pod)
     }
 
@@ -218,9 +218,9 @@ impl Queue {
     /// Requeues the unschedulable Pods that an event may help.
     pub fn happened(&mut self, wakes: &Wakes, now: Instant, helps: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool) {
         let kept_off = |entry: &Entry| match entry.place {
-            Place::Parked(_) => true,
+            Location::Parked(_) => true,
             // After an error, no plugin has rejected the Pod, so no hint applies.
-            Place::Errored(_) => !entry.waiting.plugins.is_empty(),
+            Location::Errored(_) => !entry.waiting.plugins.is_empty(),
             _ => false,
         };
         let helped = self.chosen(|entry| kept_off(entry) && helps(&entry.waiting.plugins, &entry.waiting.pod));
@@ -234,11 +234,11 @@ impl Queue {
 
     /// Retries the matching parked Pods when their backoff ends, and not earlier.
     pub fn look_again(&mut self, now: Instant, applies: impl Fn(&PodInfo) -> bool) {
-        let chosen = self.chosen(|entry| matches!(entry.place, Place::Parked(_)) && applies(&entry.waiting.pod));
+        let chosen = self.chosen(|entry| matches!(entry.place, Location::Parked(_)) && applies(&entry.waiting.pod));
         for uid in chosen {
             if let Some(entry) = self.take(&uid) {
                 let key = self.time_key(&entry.waiting, now);
-                self.insert(entry.waiting, Place::Errored(key));
+                self.insert(entry.waiting, Location::Errored(key));
             }
         }
     }
@@ -298,9 +298,9 @@ impl Queue {
     /// The latest version of a popped Pod, unless it was removed.
     fn come_back(&mut self, mut waiting: Waiting) -> Option<Waiting> {
         match self.in_flight.remove(waiting.pod.uid()) {
-            Some(Meanwhile::Gone) => return None,
-            Some(Meanwhile::Changed(newer)) => waiting.pod = newer,
-            Some(Meanwhile::Nothing) | None => {}
+            Some(SincePopped::Gone) => return None,
+            Some(SincePopped::Changed(newer)) => waiting.pod = newer,
+            Some(SincePopped::Nothing) | None => {}
         }
         waiting.reacted.note(&waiting.wakes);
         waiting.wakes = Wakes::default();
@@ -311,21 +311,21 @@ impl Queue {
     fn wake(&mut self, mut waiting: Waiting, now: Instant) {
         waiting.queued = now;
         let key = self.time_key(&waiting, now);
-        if key.0 > now { self.insert(waiting, Place::Backoff(key)) } else { self.put(waiting) }
+        if key.0 > now { self.insert(waiting, Location::Backoff(key)) } else { self.put(waiting) }
     }
 
     fn put(&mut self, waiting: Waiting) {
-        if waiting.pod.is_gated() { self.insert(waiting, Place::Gated) } else { self.activate(waiting) }
+        if waiting.pod.is_gated() { self.insert(waiting, Location::Gated) } else { self.activate(waiting) }
     }
 
     fn activate(&mut self, waiting: Waiting) {
         let key = (Reverse(waiting.pod.priority()), waiting.queued, self.number());
-        self.insert(waiting, Place::Active(key));
+        self.insert(waiting, Location::Active(key));
     }
 
-    fn insert(&mut self, waiting: Waiting, place: Place) {
+    fn insert(&mut self, waiting: Waiting, place: Location) {
         let uid = waiting.pod.uid().to_owned();
-        if let Place::Active(key) = place {
+        if let Location::Active(key) = place {
             self.active.insert(key, uid.clone());
         } else if let Some((places, key)) = self.timed(place) {
             places.insert(key, uid.clone());
@@ -335,7 +335,7 @@ impl Queue {
 
     fn take(&mut self, uid: &str) -> Option<Entry> {
         let entry = self.entries.remove(uid)?;
-        if let Place::Active(key) = entry.place {
+        if let Location::Active(key) = entry.place {
             self.active.remove(&key);
         } else if let Some((places, key)) = self.timed(entry.place) {
             places.remove(&key);
@@ -343,12 +343,12 @@ impl Queue {
         Some(entry)
     }
 
-    fn timed(&mut self, place: Place) -> Option<(&mut BTreeMap<TimeKey, String>, TimeKey)> {
+    fn timed(&mut self, place: Location) -> Option<(&mut BTreeMap<TimeKey, String>, TimeKey)> {
         match place {
-            Place::Backoff(key) => Some((&mut self.backoff, key)),
-            Place::Errored(key) => Some((&mut self.errored, key)),
-            Place::Parked(key) => Some((&mut self.parked, key)),
-            Place::Active(_) | Place::Gated => None,
+            Location::Backoff(key) => Some((&mut self.backoff, key)),
+            Location::Errored(key) => Some((&mut self.errored, key)),
+            Location::Parked(key) => Some((&mut self.parked, key)),
+            Location::Active(_) | Location::Gated => None,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Auth: off for good, since certificates decide who may call. There are no users and no roles, and none can be made.
+//! The Auth service. It is permanently disabled, since client certificates control access.
 use tonic::{Request, Response, Status};
 use trireme_proto::etcdserverpb as pb;
 use trireme_proto::etcdserverpb::auth_server::Auth;

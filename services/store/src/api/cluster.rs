@@ -1,4 +1,4 @@
-//! Cluster. Members are fixed when the cluster is founded; changing them is refused.
+//! The Cluster service. Membership is fixed at bootstrap, and changes are rejected.
 use futures::future::join_all;
 use tonic::{Request, Response, Status};
 use trireme_proto::etcdserverpb as pb;

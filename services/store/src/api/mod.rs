@@ -1,4 +1,4 @@
-//! The client port: etcd's services and our own.
+//! The client port: etcd's services and the Trireme-specific one.
 mod auth;
 mod cluster;
 mod kv;

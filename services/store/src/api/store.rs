@@ -1,4 +1,4 @@
-//! Our own service.
+//! The Trireme-specific service.
 use tonic::{Request, Response, Status};
 use trireme_proto::store::v1::store_server::Store;
 use trireme_proto::store::v1::{ReadIndexRequest, ReadIndexResponse};

@@ -1,4 +1,4 @@
-//! Forgetting old versions.
+//! Compaction of old versions.
 use std::collections::BTreeSet;
 use std::ops::Bound;
 

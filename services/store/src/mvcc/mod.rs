@@ -1,12 +1,11 @@
 //! The state machine's data: every version of every key since the last compaction, leases and alarms.
 //!
-//! [`State`] is made of persistent maps, so a clone costs nothing and never changes: the one writer (the apply task)
-//! works on its own copy and publishes clones, readers and the snapshot writer take one and are never in its way.
-//! Applying is deterministic: the same commands in the same order make the same state on every member.
+//! [`State`] consists of persistent maps, so clones are cheap and immutable. The apply task modifies its own copy and
+//! publishes clones for readers and snapshots. Applying is deterministic.
 //!
-//! Invariants: `live` holds exactly the newest versions that are no deletions; `versions` holds them too, and every
-//! older one that a read at a revision from `compacted` on can see (and what [`State::trim`] did not reach yet);
-//! `log` has an entry for each revision after `trimmed`, without holes.
+//! Invariants: `live` holds exactly the latest versions that are not deletions; `versions` also holds every older one that
+//! is visible at or after `compacted`, and those that [`State::trim`] has not reached; `log` has an entry for every
+//! revision after `trimmed`.
 mod compact;
 mod hash;
 mod read;

@@ -1,5 +1,5 @@
-//! The state as a file: a magic, a version, then frames (length, CRC, bytes): a head, the versions in key order.
-//! A SHA-256 over all before it ends the file.
+//! The snapshot format: a magic number, a version, and frames (length, CRC, bytes) holding a header and the versions in key
+//! order. A SHA-256 of all that ends the file.
 use std::io::{Read, Write};
 use std::sync::Arc;
 

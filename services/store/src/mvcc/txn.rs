@@ -1,4 +1,4 @@
-//! Requests as transactions: what is refused beforehand, and what applying them does.
+//! Validates transactions and applies them.
 use std::collections::HashSet;
 use std::sync::Arc;
 

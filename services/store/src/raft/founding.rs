@@ -1,4 +1,4 @@
-//! How a cluster begins, and who leads it then.
+//! Bootstraps a new cluster and its first leader.
 use std::time::Duration;
 
 use trireme_proto::raft::v1 as pb;

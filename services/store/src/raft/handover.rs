@@ -1,6 +1,8 @@
-//! Handing the lead to another member (thesis of Raft, 3.10). The library gives a vote only to a candidate that has the
-//! whole log, and a member that heard its leader within the lease gives none. So the leader accepts nothing new, lets
-//! the successor catch up, falls silent for the lease, and only then asks it to stand: it is the first that may win.
+//! Leadership transfer (Raft thesis, 3.10).
+//!
+//! openraft votes only for a candidate with the whole log, and not within the lease of a live leader. So the leader stops
+//! accepting writes, lets the successor catch up, stops heartbeats for one lease, and then triggers the successor's
+//! election before any other member's timer fires.
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -15,16 +17,16 @@ use crate::error::{Error, Result};
 const LOOK: Duration = Duration::from_millis(10);
 
 /// While this lives, the leader accepts nothing and is silent. Only one hand-over at a time.
-struct Leaving<'a>(&'a Node);
+struct HandoverGuard<'a>(&'a Node);
 
-impl<'a> Leaving<'a> {
+impl<'a> HandoverGuard<'a> {
     fn begin(node: &'a Node) -> Option<Self> {
         let before = node.0.leaving.swap(true, Ordering::SeqCst);
         (!before).then_some(Self(node))
     }
 }
 
-impl Drop for Leaving<'_> {
+impl Drop for HandoverGuard<'_> {
     fn drop(&mut self) {
         self.0.raft().runtime_config().heartbeat(true);
         self.0.0.leaving.store(false, Ordering::SeqCst);
@@ -43,7 +45,7 @@ impl Node {
         let newest = self.raft().metrics().borrow().last_log_index;
         self.has_matched(id, newest, Instant::now() + election).await?;
 
-        let Some(_leaving) = Leaving::begin(self) else { return Err(Error::TransferTimedOut) };
+        let Some(_leaving) = HandoverGuard::begin(self) else { return Err(Error::TransferTimedOut) };
         let deadline = Instant::now() + election * 4;
         let too_long = |_| Error::TransferTimedOut;
         self.has_matched(id, None, deadline).await?;

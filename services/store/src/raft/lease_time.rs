@@ -1,4 +1,4 @@
-//! Asking the leader's lessor, wherever the leader is.
+//! Forwards lease queries and renewals to the leader's lessor.
 use std::time::Duration;
 
 use tokio::sync::oneshot;

@@ -1,7 +1,6 @@
-//! The Raft log: what is not in a snapshot yet lies in memory for reading, and in the [`wal`](super::wal) for good.
+//! The Raft log. Entries since the last snapshot are cached in memory and stored in the [`wal`](super::wal).
 //!
-//! One thread owns the files. It takes every write that waits, makes one frame of them and one fsync, then tells the
-//! writers: this is the group commit.
+//! One thread owns the files and performs group commits: one frame and one fsync for all waiting writes.
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;

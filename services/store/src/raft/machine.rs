@@ -1,7 +1,7 @@
-//! The state machine: applies what is committed, publishes what came of it, writes and installs snapshots.
+//! The state machine: applies committed entries, publishes the results, and builds and installs snapshots.
 //!
-//! The state lives in memory. On disk it is the newest snapshot and the log after it, so a start loads the one and
-//! applies the other. Its owner is the library's apply task; everyone else sees [`View`]s and [`Applied`] revisions.
+//! The state is in memory, and is restored at startup from the latest snapshot and the log after it. openraft's apply task
+//! owns it; other tasks see [`View`]s and [`Applied`] revisions.
 use std::io::{BufWriter, Seek};
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Consensus, behind one type: [`Node`] proposes commands, gives read indexes and shows the state. No type of the
-//! consensus library leaves this folder.
+//! Consensus. [`Node`] proposes commands, provides read indexes and exposes the state. No openraft type leaves this module.
 mod execute;
 mod founding;
 mod frame;
@@ -96,7 +95,7 @@ struct Inner {
 
 /// Where the cluster stands, as this member sees it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Standing {
+pub(crate) struct ClusterStatus {
     /// The leader, if one is known.
     pub leader: Option<u64>,
     /// The term.
@@ -205,11 +204,11 @@ impl Node {
     }
 
     /// Where the cluster stands.
-    pub(crate) fn standing(&self) -> Standing {
+    pub(crate) fn standing(&self) -> ClusterStatus {
         let metrics = self.raft().metrics();
         let m = metrics.borrow();
         let leads = m.state == ServerState::Leader && m.current_leader == Some(self.id());
-        Standing {
+        ClusterStatus {
             leader: m.current_leader,
             term: m.current_term,
             last_index: m.last_log_index.unwrap_or_default(),

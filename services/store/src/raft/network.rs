@@ -1,4 +1,4 @@
-//! The way to the other members.
+//! The Raft client for the other members.
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ pub(crate) struct Peer {
     target: u64,
     member: Member,
     peers: Peers,
-    under_way: Option<UnderWay>,
+    under_way: Option<InFlight>,
     /// What the member said that it has, since this one leads.
     matched: Option<LogId>,
     /// It has less by now.
@@ -107,14 +107,14 @@ pub(crate) struct Peer {
 
 /// Entries on their way. The library stops waiting after a heartbeat's time and asks again; what is under way goes on, so
 /// that a large message to a slow member arrives at all.
-struct UnderWay {
+struct InFlight {
     vote: Vote,
     prev: Option<LogId>,
     last: Option<LogId>,
     answer: tokio::task::JoinHandle<Result<tonic::Response<pb::AppendEntriesResponse>, Status>>,
 }
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.answer.abort();
     }
@@ -138,7 +138,7 @@ impl Peer {
         self.peers.client(self.target, &self.member).map_err(|e| unreachable(&e))
     }
 
-    fn send(&self, rpc: &AppendEntriesRequest<TypeConfig>, last: Option<LogId>) -> Result<UnderWay, Unreachable> {
+    fn send(&self, rpc: &AppendEntriesRequest<TypeConfig>, last: Option<LogId>) -> Result<InFlight, Unreachable> {
         let mut client = self.client()?;
         let span = replicated(&self.member.name, &rpc.entries, self.peers.told);
         let message = pb::AppendEntriesRequest {
@@ -151,7 +151,7 @@ impl Peer {
         let mut request = Request::new(message);
         request.set_timeout(APPEND_TIME);
         let answer = tokio::spawn(async move { client.append_entries(request).await }.instrument(span));
-        Ok(UnderWay { vote: rpc.vote, prev: rpc.prev_log_id, last, answer })
+        Ok(InFlight { vote: rpc.vote, prev: rpc.prev_log_id, last, answer })
     }
 
     /// The member lacks entries that it had acknowledged: its data was lost. The library would end the leader over it, so
@@ -192,8 +192,8 @@ impl RaftNetwork<TypeConfig> for Peer {
     ) -> Result<AppendEntriesResponse<u64>, RpcError> {
         let last = rpc.entries.last().map(|e| e.log_id).or(rpc.prev_log_id);
         // The same message again, or the first entries of it: never a mere heartbeat in place of entries.
-        let begins = |sent: &UnderWay| sent.last == last || (sent.last > sent.prev && sent.last < last);
-        let continues = |sent: &UnderWay| sent.vote == rpc.vote && sent.prev == rpc.prev_log_id && begins(sent);
+        let begins = |sent: &InFlight| sent.last == last || (sent.last > sent.prev && sent.last < last);
+        let continues = |sent: &InFlight| sent.vote == rpc.vote && sent.prev == rpc.prev_log_id && begins(sent);
         if !self.under_way.as_ref().is_some_and(continues) {
             self.under_way = Some(self.send(&rpc, last)?);
         }

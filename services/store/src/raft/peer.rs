@@ -1,4 +1,4 @@
-//! What the other members ask of this one.
+//! The Raft server for the other members.
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};

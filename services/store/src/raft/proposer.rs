@@ -1,5 +1,5 @@
-//! The proposer: gathers what arrives while a write is under way into one log entry, so that a loaded store makes one
-//! fsync and one round to the members for many clients. It owns the queue; each command keeps its own outcome.
+//! Batches the commands that arrive during a write into one log entry, so that many clients share one fsync and one
+//! replication round. Each command has its own outcome.
 use std::sync::Arc;
 
 use openraft::error::{ClientWriteError, RaftError};

@@ -1,5 +1,5 @@
-//! Read indexes: one round to the members serves every read that waited when it began. A read that arrives later waits
-//! for the next round, since the round under way may have begun before a write that it has to see.
+//! Read indexes. One quorum round serves all reads that were waiting when it began. A later read waits for the next round,
+//! since the current one may predate a write that it must see.
 use std::time::Duration;
 
 use openraft::error::{CheckIsLeaderError, RaftError};
@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 /// Reads that wait for a round; more are refused.
 pub(super) const QUEUE: usize = 16384;
 /// How long a round is tried again while the members do not answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Who waits for a read index: the index and the leader's term.
 pub(super) type Waiting = oneshot::Sender<Result<(u64, u64)>>;
@@ -35,7 +35,7 @@ pub(super) async fn run(raft: Raft, last_at_start: Option<LogId>, mut queue: mps
 }
 
 async fn round(raft: &Raft, floor: Option<LogId>) -> Result<(u64, u64)> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match raft.get_read_log_id().await {
             Ok((index, _)) => return Ok(index.max(floor).map_or((0, 0), |id| (id.index, id.leader_id.term))),

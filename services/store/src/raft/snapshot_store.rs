@@ -1,8 +1,7 @@
-//! The folder of snapshot files. Only whole, durable files have the ending `.snap`; the newest one counts.
+//! The snapshot directory. Only complete, durable files end in `.snap`, and the latest one is used.
 //!
-//! One that is damaged can be done without where the log still holds what it stood for (see [`super::wal`]). It stays
-//! where it is until a new one takes its place, so that each start before that finds the same; then it is kept as
-//! `.snap.broken`, which nothing reads any more.
+//! A damaged snapshot is skipped if the log still holds its entries (see [`super::wal`]). It stays in place until a new one
+//! replaces it, so that every restart behaves alike, and is then renamed to `.snap.broken`.
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};

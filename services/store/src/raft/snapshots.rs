@@ -1,4 +1,4 @@
-//! When a snapshot is due, and what of the log is no longer needed then.
+//! Decides when to take a snapshot, and how much of the log to purge.
 use std::time::Duration;
 
 use super::{Inner, Node};

@@ -1,4 +1,4 @@
-//! The library's own tests of a storage, run on ours.
+//! Runs openraft's storage test suite.
 use std::sync::Arc;
 
 use openraft::testing::{StoreBuilder, Suite};

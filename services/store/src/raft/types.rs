@@ -1,4 +1,4 @@
-//! The consensus library's types, and how they go over the wire and into files.
+//! openraft's type configuration, and its wire and disk encodings.
 use std::sync::Arc;
 
 use bytes::Bytes;

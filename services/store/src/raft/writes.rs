@@ -1,4 +1,4 @@
-//! Writes: a command goes to the leader, wherever that is, and comes back when it was applied here too.
+//! Sends a command to the leader, and returns once this member has applied it too.
 use std::time::Duration;
 
 use bytes::Bytes;

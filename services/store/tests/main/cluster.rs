@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use trireme_proto::etcdserverpb as pb;
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::history::Load;
 use crate::support::Cluster;
@@ -98,16 +98,16 @@ async fn two_of_five_dead_all_works_three_dead_it_refuses() {
     cluster.kill(leader);
     cluster.kill(second);
     let client = cluster.client((leader + 3) % 5);
-    poll::found("writes with two dead", PATIENCE, async || client.put("a", "2").await.ok()).await.unwrap();
+    poll::found("writes with two dead", TIMEOUT, async || client.put("a", "2").await.ok()).await.unwrap();
     assert_eq!(client.get("a").await.unwrap().unwrap().value, "2");
     cluster.kill(third);
-    let refused = timeout(PATIENCE, client.put("a", "3")).await.unwrap().unwrap_err();
+    let refused = timeout(TIMEOUT, client.put("a", "3")).await.unwrap().unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unavailable, "{refused:?}");
     // What may be stale is still answered.
     let list = client.list("a", true).await.unwrap();
     assert!(list.kvs[0].mod_revision > first);
     cluster.restart(&[leader, second, third]).await;
-    poll::found("writes with all back", PATIENCE, async || client.put("a", "4").await.ok()).await.unwrap();
+    poll::found("writes with all back", TIMEOUT, async || client.put("a", "4").await.ok()).await.unwrap();
     assert_same_data(&cluster, &[0, 1, 2, 3, 4]).await;
 }
 
@@ -131,7 +131,7 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot_and_its_watches_go_on()
     }
     // When the file is gone that was the log while the other was there, the log cannot bring the other up to date. It goes
     // when all of it is in a snapshot, and the next of those is due when more was written than the state holds.
-    poll::found("the leader's log to be cut", PATIENCE, async || {
+    poll::found("the leader's log to be cut", TIMEOUT, async || {
         let last = client.put("big/0", vec![b'x'; 100_000]).await.unwrap();
         client.compact(last - 1).await.unwrap();
         (!beginning.exists()).then_some(())
@@ -165,7 +165,7 @@ async fn a_member_that_lost_its_data_does_not_end_the_leader() {
     cluster.kill(wiped);
     std::fs::remove_dir_all(cluster.data_dir(wiped)).unwrap();
     cluster.run(wiped);
-    poll::found("the leader to tell of it", PATIENCE, async || {
+    poll::found("the leader to tell of it", TIMEOUT, async || {
         cluster.log(leader).contains("lost data that it had acknowledged").then_some(())
     })
     .await

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::support::{Client, shared};
 
@@ -66,7 +66,7 @@ impl Load {
     /// Waits until more than so many further writes are acknowledged.
     pub(crate) async fn goes_on(&self, more: usize) {
         let before = self.acknowledged().await;
-        poll::found("writes to go on", PATIENCE, async || (self.acknowledged().await > before + more).then_some(()))
+        poll::found("writes to go on", TIMEOUT, async || (self.acknowledged().await > before + more).then_some(()))
             .await
             .unwrap();
     }
@@ -89,7 +89,7 @@ async fn step(
     stop: &AtomicBool,
 ) {
     let limit = Duration::from_secs(10);
-    let read = poll::found("an answer to a read", PATIENCE, async || {
+    let read = poll::found("an answer to a read", TIMEOUT, async || {
         if stop.load(Ordering::Relaxed) {
             return Some(None);
         }

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use trireme_proto::etcdserverpb as pb;
 use trireme_proto::etcdserverpb::request_op::Request;
 use trireme_proto::store::v1::{Cause, Fence};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::history::Load;
 use crate::support::Cluster;
@@ -50,7 +50,7 @@ async fn the_log_is_cut_and_a_start_from_a_snapshot_has_everything() {
     let revision = client.read_index().await.unwrap().revision;
     client.compact(revision).await.unwrap();
     let wal = cluster.data_dir(0).join("wal");
-    poll::found("the log to be cut", PATIENCE, async || {
+    poll::found("the log to be cut", TIMEOUT, async || {
         // A write, so that files change hands.
         client.put("tick", vec![b'z'; 50_000]).await.unwrap();
         let files = std::fs::read_dir(&wal).unwrap().map(|e| e.unwrap().metadata().unwrap().len());
@@ -87,7 +87,7 @@ async fn a_damaged_snapshot_is_made_again_from_the_log_or_refused() {
         client.put(&format!("big/{}", i % 40), vec![b'x'; 100_000]).await.unwrap();
     }
     client.compact(client.read_index().await.unwrap().revision - 10).await.unwrap();
-    poll::found("a snapshot", PATIENCE, async || (cluster.snapshots(0) == 1).then_some(())).await.unwrap();
+    poll::found("a snapshot", TIMEOUT, async || (cluster.snapshots(0) == 1).then_some(())).await.unwrap();
     client.put("after", "it").await.unwrap();
     let (hash, incarnation) = (client.hash(0).await.unwrap(), client.read_index().await.unwrap().incarnation);
     let snap = cluster.data_dir(0).join("snap");
@@ -100,7 +100,7 @@ async fn a_damaged_snapshot_is_made_again_from_the_log_or_refused() {
     cluster.restart(&[0]).await;
     assert_eq!(cluster.client(0).hash(0).await.unwrap(), hash);
     assert_eq!(cluster.client(0).read_index().await.unwrap().incarnation, incarnation);
-    poll::found("the damaged one to be put aside", PATIENCE, async || {
+    poll::found("the damaged one to be put aside", TIMEOUT, async || {
         (files(".snap.broken").len() == 1 && cluster.snapshots(0) == 1).then_some(())
     })
     .await
@@ -168,7 +168,7 @@ async fn leases_end_after_a_restart_too_and_never_early() {
     client.leases().lease_grant(grant).await.unwrap();
     let put = pb::PutRequest { key: "leased".into(), lease: 5, ..Default::default() };
     client.kv().put(put).await.unwrap();
-    poll::found("most of its life to be over", PATIENCE, async || {
+    poll::found("most of its life to be over", TIMEOUT, async || {
         let look = pb::LeaseTimeToLiveRequest { id: 5, keys: false };
         (client.leases().lease_time_to_live(look).await.unwrap().into_inner().ttl <= 1).then_some(())
     })
@@ -178,7 +178,7 @@ async fn leases_end_after_a_restart_too_and_never_early() {
     let restarted = Instant::now();
     cluster.restart(&[0]).await;
     let client = cluster.client(0);
-    poll::found("the lease to end", PATIENCE, async || client.get("leased").await.unwrap().is_none().then_some(()))
+    poll::found("the lease to end", TIMEOUT, async || client.get("leased").await.unwrap().is_none().then_some(()))
         .await
         .unwrap();
     // The clock began anew with the new leader.
@@ -202,7 +202,7 @@ async fn a_full_store_takes_deletions_and_says_why() {
     let cluster = Cluster::start(1, &["--quota-backend-bytes=1000000"]).await;
     let client = cluster.client(0);
     let refused =
-        poll::found("the quota to be spent", PATIENCE, async || client.put("fill", vec![b'x'; 100_000]).await.err())
+        poll::found("the quota to be spent", TIMEOUT, async || client.put("fill", vec![b'x'; 100_000]).await.err())
             .await
             .unwrap();
     assert_eq!(refused.code(), tonic::Code::ResourceExhausted);

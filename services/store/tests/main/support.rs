@@ -17,7 +17,7 @@ use trireme_proto::etcdserverpb::request_op::Request;
 use trireme_proto::etcdserverpb::watch_client::WatchClient;
 use trireme_proto::store::v1::store_client::StoreClient;
 use trireme_service::tls::{self, Authorities, Identity};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 use trireme_testkit::ports;
 
 pub(crate) type Answer<T> = Result<T, tonic::Status>;
@@ -127,7 +127,7 @@ impl Cluster {
 
     /// Waits until a member answers linearizable reads.
     pub(crate) async fn ready(&self, i: usize) {
-        poll::found(&format!("member {i} serves"), PATIENCE, async || self.client(i).read_index().await.ok())
+        poll::found(&format!("member {i} serves"), TIMEOUT, async || self.client(i).read_index().await.ok())
             .await
             .unwrap();
     }
@@ -166,7 +166,7 @@ impl Cluster {
 
     /// The member that leads, among those that run.
     pub(crate) async fn leader(&self) -> usize {
-        poll::found("a leader", PATIENCE, async || {
+        poll::found("a leader", TIMEOUT, async || {
             for (i, _) in self.members.iter().enumerate().filter(|(_, m)| m.child.is_some()) {
                 if let Ok(status) = self.client(i).status().await
                     && status.leader != 0

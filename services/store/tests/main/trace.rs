@@ -1,6 +1,6 @@
 //! The spans of a write.
 use trireme_proto::etcdserverpb as pb;
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::support::{Client, Cluster};
 
@@ -42,7 +42,7 @@ async fn a_traced_write_is_one_chain_over_all_members_and_is_told_once() {
     // A write without a trace leaves no span.
     cluster.client(entry).put("untraced", "x").await.unwrap();
     traced_put(&cluster.client(entry)).await;
-    let all = poll::found("spans of all members", PATIENCE, async || {
+    let all = poll::found("spans of all members", TIMEOUT, async || {
         let mut all = Vec::new();
         for i in 0..3 {
             all.extend(spans(&cluster, i).await);

@@ -6,7 +6,7 @@ use trireme_proto::etcdserverpb as pb;
 use trireme_proto::etcdserverpb::request_op::Request;
 use trireme_proto::etcdserverpb::watch_request::RequestUnion;
 use trireme_proto::mvccpb::Event;
-use trireme_testkit::poll::PATIENCE;
+use trireme_testkit::poll::TIMEOUT;
 
 use crate::support::{Client, Cluster, end_of};
 
@@ -43,7 +43,7 @@ pub(crate) async fn read_until(stream: &mut Streaming<pb::WatchResponse>, revisi
             events.extend(response.events);
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, reading).await.is_ok(), "no revision {revision} within {PATIENCE:?}");
+    assert!(tokio::time::timeout(TIMEOUT, reading).await.is_ok(), "no revision {revision} within {TIMEOUT:?}");
     events
 }
 
@@ -99,7 +99,7 @@ async fn a_watcher_that_does_not_read_holds_up_nobody_and_misses_nothing() {
             last = last.max(revision.unwrap());
         }
     };
-    tokio::time::timeout(PATIENCE, writing).await.expect("writes go on");
+    tokio::time::timeout(TIMEOUT, writing).await.expect("writes go on");
     check_each_once(&read_until(&mut slow, last).await, first + 1..=last, 1);
 }
 
@@ -156,7 +156,7 @@ async fn a_compaction_behind_a_slow_stream_ends_only_what_it_took_something_from
     client.compact(wanted).await.unwrap();
     let mut seen = Vec::new();
     while !seen.contains(&last) {
-        let response = tokio::time::timeout(PATIENCE, stream.message()).await.expect("goes on").unwrap().unwrap();
+        let response = tokio::time::timeout(TIMEOUT, stream.message()).await.expect("goes on").unwrap().unwrap();
         match response.watch_id {
             1 => assert!(!response.canceled || response.compact_revision == wanted),
             _ => seen.extend(response.events.iter().map(|e| e.kv.as_ref().unwrap().mod_revision)),

@@ -81,7 +81,7 @@ fn part(args: &[Value], part: fn(&Url) -> String) -> Result<Value, Error> {
 fn read(text: &str) -> Result<Url, String> {
     request(text)?;
     let (address, fragment) = text.split_once('#').unwrap_or((text, ""));
-    unescape(fragment, Place::Path).map_err(|why| failed(text, &why))?;
+    unescape(fragment, Component::Path).map_err(|why| failed(text, &why))?;
     Ok(Url { fragment: fragment.to_owned(), ..request(address)? })
 }
 
@@ -140,10 +140,10 @@ fn parse(text: &str) -> Result<Url, String> {
         if !user.bytes().all(is_fine) {
             return Err("net/url: invalid userinfo".to_owned());
         }
-        unescape(user, Place::Path)?;
+        unescape(user, Component::Path)?;
         (url.user, url.host, path) = (user.to_owned(), read_host(host)?, after);
     }
-    unescape(path, Place::Path)?;
+    unescape(path, Component::Path)?;
     url.path = path.to_owned();
     Ok(url)
 }
@@ -156,7 +156,7 @@ fn read_host(host: &str) -> Result<String, String> {
     if !is_port(port) {
         return Err(format!("invalid port {} after host", quote(port)));
     }
-    unescape(host, Place::Host)
+    unescape(host, Component::Host)
 }
 
 /// Whether it is empty, or a colon with digits or nothing after it.
@@ -165,14 +165,14 @@ fn is_port(text: &str) -> bool {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Component {
     Host,
     Path,
     Query,
 }
 
 /// Puts characters where their codes stand.
-fn unescape(text: &str, place: Place) -> Result<String, String> {
+fn unescape(text: &str, place: Component) -> Result<String, String> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, after @ ..] = rest {
@@ -183,7 +183,7 @@ fn unescape(text: &str, place: Place) -> Result<String, String> {
                 let code = code.filter(|code| code.bytes().all(|b| b.is_ascii_hexdigit()));
                 let code = code.and_then(|code| u8::from_str_radix(code, 16).ok());
                 // In a host only what is not ASCII may be escaped, and the sign before a zone.
-                match code.filter(|code| place != Place::Host || *code >= 0x80 || *code == b'%') {
+                match code.filter(|code| place != Component::Host || *code >= 0x80 || *code == b'%') {
                     Some(code) => out.push(code),
                     None => {
                         let shown = String::from_utf8_lossy(after.get(..2).unwrap_or(after));
@@ -192,8 +192,8 @@ fn unescape(text: &str, place: Place) -> Result<String, String> {
                 }
                 rest = &after[2..];
             }
-            b'+' if place == Place::Query => out.push(b' '),
-            b if place == Place::Host && b.is_ascii() && !is_in_host(*b) => {
+            b'+' if place == Component::Query => out.push(b' '),
+            b if place == Component::Host && b.is_ascii() && !is_in_host(*b) => {
                 return Err(format!("invalid character {} in host name", quote(&char::from(*b).to_string())));
             }
             b => out.push(*b),
@@ -220,7 +220,7 @@ impl Url {
         if self.path.bytes().all(|b| is_plain(b) || b"!'()*[]%".contains(&b)) {
             return self.path.clone();
         }
-        let path = unescape(&self.path, Place::Path).unwrap_or_default();
+        let path = unescape(&self.path, Component::Path).unwrap_or_default();
         path.bytes().fold(String::new(), |mut out, b| {
             if is_plain(b) {
                 out.push(char::from(b))
@@ -236,7 +236,7 @@ impl Url {
         let mut found: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for pair in self.query.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';')) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            if let (Ok(name), Ok(value)) = (unescape(name, Place::Query), unescape(value, Place::Query)) {
+            if let (Ok(name), Ok(value)) = (unescape(name, Component::Query), unescape(value, Component::Query)) {
                 found.entry(name).or_default().push(Value::string(value));
             }
         }

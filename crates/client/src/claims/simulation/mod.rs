@@ -1,12 +1,11 @@
-//! A deterministic simulation of workers in trouble: the very code that is shipped, over a store in memory and tokio's
-//! paused time. Workers start, end in order, crash, freeze past their claim and wake; what they send and hear gets lost,
-//! late and doubled; controllers write keys under their holds. All of it follows from one number, the seed.
+//! A deterministic simulation of failing workers, which runs the production code on an in-memory store and tokio's paused
+//! clock. Workers start, shut down, crash, and freeze beyond their leases; messages are lost, delayed and duplicated;
+//! controllers write keys in their shards. One seed determines everything.
 //!
-//! What has to be true: by revision the epoch of a key never falls and always is that of its shard's claim; no shard is
-//! left out for longer than the claim's duration and two seconds while a worker is well; and in the end, when peace has
-//! come, everything is held, and by all alike.
+//! It checks that a key's epoch never decreases and always matches its shard's lease, that no shard is unowned for longer
+//! than the lease duration plus two seconds while a worker is healthy, and that the shards end up evenly assigned.
 //!
-//! A failure names its seed. One seed alone, or as many as one likes (10,000 in a few minutes):
+//! A failure prints its seed. To run one seed, or many (10,000 take a few minutes):
 //!
 //! ```text
 //! TRIREME_SEED=4711 cargo test -p trireme-client the_laws_hold -- --nocapture
@@ -20,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use world::Story;
+use world::Outcome;
 
 /// How many seeds there are without being asked for more.
 const SEEDS: u64 = 1_000;
@@ -29,7 +28,7 @@ fn from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-fn live(seed: u64, fenced: bool) -> Story {
+fn live(seed: u64, fenced: bool) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(world::live(seed, fenced, from_env("TRIREME_SEED").is_some()))
 }
@@ -40,7 +39,7 @@ fn the_laws_hold_for_every_seed() {
         Some(seed) => seed..seed + 1,
         None => 0..from_env("TRIREME_SEEDS").unwrap_or(SEEDS),
     };
-    let (next, all) = (AtomicU64::new(seeds.start), Mutex::new(Story::default()));
+    let (next, all) = (AtomicU64::new(seeds.start), Mutex::new(Outcome::default()));
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {

@@ -1,4 +1,4 @@
-//! A store that keeps the records and the keys, compares like the real one, and notes when a law is broken.
+//! An in-memory store with the real one's conditional writes, which records violated invariants.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
 
 use crate::claims::Hold;
-use crate::claims::record::{Keys, Move, Record, Records, Sight, Sign};
+use crate::claims::record::{GroupSnapshot, Heartbeat, Keys, Move, Record, Records};
 use crate::error::Error;
 
 /// The store.
 #[derive(Debug)]
 pub(super) struct Store {
     revision: i64,
-    pub(super) sight: Sight,
+    pub(super) sight: GroupSnapshot,
     /// Of each key the epoch in which it was written last, and the piece of work.
     keys: BTreeMap<usize, (i64, u64)>,
     /// Whether fences are checked. They are.
@@ -49,7 +49,7 @@ impl Store {
     pub(super) fn new(fenced: bool) -> Self {
         Self {
             revision: 0,
-            sight: Sight::default(),
+            sight: GroupSnapshot::default(),
             keys: BTreeMap::new(),
             fenced,
             refused: 0,
@@ -74,7 +74,7 @@ impl Store {
                 }
                 self.sight
                     .workers
-                    .insert(worker.clone(), Sign { revision: next, keys: keys.clone(), ..Sign::default() });
+                    .insert(worker.clone(), Heartbeat { revision: next, keys: keys.clone(), ..Heartbeat::default() });
             }
             Ask::Bury { worker, revision } => {
                 let found = self.sight.workers.get(worker).map_or(0, |sign| sign.revision);
@@ -175,7 +175,7 @@ impl Line {
 }
 
 impl Records for Line {
-    async fn look(&self) -> Result<Sight, Error> {
+    async fn look(&self) -> Result<GroupSnapshot, Error> {
         self.carry(|store| store.sight.clone()).await
     }
 

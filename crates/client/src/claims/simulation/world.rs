@@ -1,4 +1,4 @@
-//! Workers in trouble, and somebody who watches whether the shards are looked after.
+//! Runs the workers, injects faults, and observes whether every shard has an owner.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -30,9 +30,9 @@ const WORKERS: usize = 5;
 
 /// What stops a process in its tracks, and lets it go on as if nothing had been.
 #[derive(Debug, Clone, Default)]
-struct Frost(Arc<Mutex<(bool, Option<Waker>)>>);
+struct FreezeSwitch(Arc<Mutex<(bool, Option<Waker>)>>);
 
-impl Frost {
+impl FreezeSwitch {
     fn set(&self, frozen: bool) {
         let mut state = self.0.lock();
         state.0 = frozen;
@@ -49,7 +49,7 @@ impl Frost {
 /// A process that can freeze.
 struct Freezable<F> {
     process: Pin<Box<F>>,
-    frost: Frost,
+    frost: FreezeSwitch,
 }
 
 impl<F: Future> Future for Freezable<F> {
@@ -70,7 +70,7 @@ impl<F: Future> Future for Freezable<F> {
 struct Worker {
     claim: ShardLease,
     line: Line,
-    frost: Frost,
+    frost: FreezeSwitch,
     shutdown: CancellationToken,
     process: JoinHandle<()>,
     /// Since when nothing is wrong with it.
@@ -85,7 +85,7 @@ impl Worker {
         let (claim, shared) = ShardLease::new(&settings.names, identity.clone(), shards, &shutdown);
         let actor = Actor::new(line.clone(), &settings, identity, shared);
         let work = shutdown.clone().run_until_cancelled_owned(work(claim.clone(), line.clone()));
-        let frost = Frost::default();
+        let frost = FreezeSwitch::default();
         let process = Freezable { process: Box::pin(join(actor.run(), work)), frost: frost.clone() };
         let process = tokio::spawn(async move {
             process.await;
@@ -126,7 +126,7 @@ async fn work(claim: ShardLease, line: Line) {
 
 /// What became of a world.
 #[derive(Debug, Default)]
-pub(super) struct Story {
+pub(super) struct Outcome {
     pub(super) broken: Option<String>,
     pub(super) written: usize,
     pub(super) refused: usize,
@@ -134,7 +134,7 @@ pub(super) struct Story {
 
 /// A shard as it was seen last.
 #[derive(Debug)]
-struct Cared {
+struct ShardObservation {
     epoch: i64,
     /// The revision of its holder's Lease.
     sign: i64,
@@ -148,7 +148,7 @@ struct World {
     workers: Vec<Worker>,
     started: usize,
     /// By shard, when it was looked after last.
-    cared: BTreeMap<u32, Cared>,
+    cared: BTreeMap<u32, ShardObservation>,
     broken: Option<String>,
     born: Instant,
     /// Whether it prints what happens.
@@ -165,7 +165,7 @@ macro_rules! tell {
 }
 
 /// Lets a world live: trouble first, then peace, in which everything has to come in order.
-pub(super) async fn live(seed: u64, fenced: bool, told: bool) -> Story {
+pub(super) async fn live(seed: u64, fenced: bool, told: bool) -> Outcome {
     let store = Arc::new(Mutex::new(Store::new(fenced)));
     let mut random = StdRng::seed_from_u64(seed);
     let shards = random.random_range(1..=8);
@@ -269,7 +269,7 @@ impl World {
         for shard in 0..self.shards {
             let (epoch, holder) = store.sight.claims.get(&shard).map_or((0, ""), |claim| (claim.epoch, &claim.holder));
             let sign = store.sight.workers.get(holder).map_or(0, |sign| sign.revision);
-            let cared = self.cared.entry(shard).or_insert(Cared { epoch: 0, sign: 0, last: now });
+            let cared = self.cared.entry(shard).or_insert(ShardObservation { epoch: 0, sign: 0, last: now });
             if cared.epoch != epoch {
                 tell!(self, "shard {shard} is {holder}'s in epoch {epoch}");
             }
@@ -297,11 +297,11 @@ impl World {
         }
     }
 
-    async fn end(mut self) -> Story {
+    async fn end(mut self) -> Outcome {
         for worker in self.workers.drain(..) {
             worker.process.abort();
         }
         let store = self.store.lock();
-        Story { broken: store.broken.clone().or(self.broken), written: store.written, refused: store.refused }
+        Outcome { broken: store.broken.clone().or(self.broken), written: store.written, refused: store.refused }
     }
 }

@@ -1,5 +1,4 @@
-//! When a controller looks at everything: at the beginning of a term, once all it reads is there; when it missed something;
-//! and from time to time.
+//! Full resyncs: when a shard has been acquired and the informers have synced, after missed events, and periodically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +14,14 @@ impl Shared {
     /// Waits until everything that the reconciler reads of a shard is as new as its claim, or its patience is at an end.
     pub(super) async fn fresh(&self, (shard, epoch): (u32, i64)) -> (u32, i64) {
         let fresh = join_all(self.sources.iter().map(|source| source.fresh(&self.scope, shard, epoch)));
-        if !self.within_patience(fresh).await {
+        if !self.within_sync_timeout(fresh).await {
             tracing::warn!(controller = self.name, "some informers did not sync in time; continuing without them");
         }
         (shard, epoch)
     }
 
     /// Waits no longer than the controller may; false: in vain.
-    pub(super) async fn within_patience<T>(&self, wait: impl Future<Output = T>) -> bool {
+    pub(super) async fn within_sync_timeout<T>(&self, wait: impl Future<Output = T>) -> bool {
         match self.patience {
             Some(patience) => tokio::time::timeout(patience, wait).await.is_ok(),
             None => {

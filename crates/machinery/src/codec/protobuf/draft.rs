@@ -1,4 +1,4 @@
-//! What was found of a message, and what is put beside it: Go writes some fields that nobody set.
+//! A message under construction, and the zero values that Go encodes for unset fields.
 
 use super::pieces::{Chain, Pieces};
 use super::scalar::Scalar;

@@ -1,4 +1,4 @@
-//! JSON as a message: a text is read once, from its beginning to its end, and no tree is made of it.
+//! Transcodes JSON text to a message in one pass, without building a tree.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,11 +1,10 @@
-//! Kubernetes' protobuf, by the schema alone: into the JSON that stands for it, and out of it.
+//! Converts between Kubernetes' protobuf and JSON, using only the schema.
 //!
-//! A body begins with `k8s\0`; then comes an envelope: a message with `apiVersion`, `kind` and the object's own message.
-//! [`read`] and [`write`] go the two ways, [`wire`] and [`put`] are what protobuf itself fixes. A message is written while
-//! the JSON is read ([`message`]): a text needs no tree.
+//! A body is `k8s\0` followed by an envelope with `apiVersion`, `kind` and the object's message. [`read`] and [`write`]
+//! convert, and [`wire`] and [`put`] implement the wire format.
 //!
-//! **Invariant:** what is written is byte for byte what Kubernetes writes: fields stand in the order of their numbers, and what
-//! Go keeps by value stands there though nobody set it.
+//! **Invariant:** the output is byte for byte that of Kubernetes: fields are in numerical order, and Go's non-pointer
+//! fields are present even when unset.
 
 mod draft;
 mod message;

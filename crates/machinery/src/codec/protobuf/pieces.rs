@@ -1,8 +1,7 @@
-//! Messages whose parts are written in another order than they stand in.
+//! Assembles a message whose parts are written out of order.
 //!
-//! A text has the fields in its own order, and a length stands before what it counts. So everything is written where the buffer
-//! ends, as a piece, and a message is a chain of pieces. Chains are joined without a copy, however deep messages nest; only the
-//! whole is copied, once.
+//! JSON has its own field order, and a length must precede its contents. So each part is appended to a buffer as a piece,
+//! and a message is a chain of pieces. Chains are joined without copying at any depth, and the whole is copied once.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Fields at the end of a buffer.
+//! Appends fields to a buffer.
 
 use super::wire::{BYTES, FIXED64, VARINT};
 

@@ -1,5 +1,4 @@
-//! From protobuf: what is not set is absent in the result, what is empty is empty. Settling that is the schema's decoder's
-//! business.
+//! Decodes protobuf. Unset fields are absent and empty ones are empty; the schema's decoder normalizes them.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

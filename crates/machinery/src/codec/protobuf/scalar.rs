@@ -1,4 +1,4 @@
-//! What neither a list nor a map stands for in JSON.
+//! Encodes scalar values.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

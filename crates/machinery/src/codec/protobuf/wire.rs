@@ -1,4 +1,4 @@
-//! The wire format: fields with a number and a content.
+//! The protobuf wire format.
 
 use crate::Error;
 

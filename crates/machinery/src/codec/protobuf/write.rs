@@ -1,4 +1,4 @@
-//! Into protobuf.
+//! Encodes protobuf.
 
 use serde::Deserializer;
 

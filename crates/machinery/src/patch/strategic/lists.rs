@@ -1,9 +1,7 @@
-//! Merging lists: by key where the items are maps, as sets where they are scalars; and the order of the result.
+//! Merges lists: by key for maps, and as sets for scalars. Lists can be very long, so no step is quadratic.
 //!
-//! Lists may be as long as a body allows, so nothing here looks for each item among all others.
-//!
-//! The order: what the patch names stands in the patch's order, what only the object has in the object's, and the two
-//! are merged so that the object's order is kept where it decides.
+//! Items in the patch keep the patch's order and the others keep the object's, and the two sequences are interleaved by the
+//! object's order.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,14 +12,14 @@ use crate::Error;
 use crate::go::sprint;
 
 /// Where the items of a list are, the first of equal ones: by their merge key, or as a whole.
-struct Places<'v> {
+struct Positions<'v> {
     key: Option<&'v str>,
     first: HashMap<Option<&'v Value>, usize>,
 }
 
 // === impl Places ===
 
-impl<'v> Places<'v> {
+impl<'v> Positions<'v> {
     fn of(list: &'v [Value], key: Option<&'v str>) -> Self {
         let mut first = HashMap::with_capacity(list.len());
         for (at, item) in list.iter().enumerate() {
@@ -74,7 +72,7 @@ impl Merger<'_> {
         };
         let (own, patch) = directives(own, patch, key)?;
         let mut merged = own.clone();
-        let mut places = Places::of(&own, Some(key)).first;
+        let mut places = Positions::of(&own, Some(key)).first;
         for item in &patch {
             let Value::Object(map) = item else { continue };
             let value = map.get(key).ok_or_else(|| no_merge_key(map, key))?;
@@ -138,7 +136,7 @@ fn of_maps(own: &[Value], patch: &[Value]) -> Result<bool, Error> {
 /// Splits a list into the items that `by` names and the others.
 pub(super) fn split(list: Vec<Value>, by: &[Value], key: Option<&str>) -> Result<(Vec<Value>, Vec<Value>), Error> {
     let (mut named, mut others) = (Vec::new(), Vec::new());
-    let by = Places::of(by, key);
+    let by = Positions::of(by, key);
     for item in list {
         if let Some(key) = key {
             let map = item.as_object().ok_or_else(|| expected_map(&item))?;
@@ -159,7 +157,7 @@ pub(super) fn arrange(
     before: &[Value],
     key: Option<&str>,
 ) -> Vec<Value> {
-    let (order, before) = (Places::of(order, key), Places::of(before, key));
+    let (order, before) = (Positions::of(order, key), Positions::of(before, key));
     named.sort_by_cached_key(|item| order.find(item).unwrap_or(usize::MAX));
     others.sort_by_cached_key(|item| before.find(item).unwrap_or(usize::MAX));
     let mut out = Vec::with_capacity(named.len() + others.len());

@@ -1,8 +1,7 @@
-//! Watch.
+//! The Watch service.
 //!
-//! A stream is one task that owns its watches. It is woken by new views, takes the revisions as they come from the state
-//! machine, and reads from the view what it missed, so a slow client costs nobody but itself. Revisions go out in order,
-//! each once and whole.
+//! Each stream is a task that owns its watches. It receives revisions from the state machine and reads any that it missed
+//! from the latest view, so a slow client delays only itself. Revisions are sent in order, once and complete.
 mod stream;
 mod watcher;
 

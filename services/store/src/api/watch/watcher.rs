@@ -1,4 +1,4 @@
-//! One watch: which changes it wants to see, and how.
+//! One watch: its key range, filters and options.
 use std::sync::Arc;
 
 use prost::Message;

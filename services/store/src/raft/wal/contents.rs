@@ -1,4 +1,4 @@
-//! What a log holds, as its frames are read.
+//! Rebuilds the log's contents from its frames.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The files of a log: their names, how one begins, how one is read.
+//! Names, creates and reads log files.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;

@@ -1,9 +1,9 @@
-//! The log on disk: append-only files of [frames](super::frame), each frame one write that was made durable at once.
+//! The write-ahead log: append-only files of [frames](super::frame), each made durable as a whole.
 //!
-//! The first frame of a file repeats what must outlive the files before it: vote, committed and purged. A write that was
-//! cut off can only be the last frame of the last file: it is dropped when the log is opened. A frame that is all there
-//! but wrong, with no sector of it left unwritten (etcd's test too), or that has sound frames behind it, is no cut-off
-//! write but a broken disk, and is refused: it may have been acknowledged.
+//! A file's first frame repeats the vote and the committed and purged indexes, so earlier files can be deleted. A torn
+//! write can only be the last frame of the last file, and is dropped on opening. A bad frame without an unwritten sector
+//! (etcd's test), or with valid frames after it, means corruption. That is an error, since the frame may have been
+//! acknowledged.
 mod contents;
 mod files;
 #[cfg(test)]

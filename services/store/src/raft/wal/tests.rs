@@ -1,4 +1,4 @@
-//! What a log keeps over cut-off writes, damage, rotation and loss.
+//! Tests of torn writes, corruption, rotation and missing files.
 
 use super::super::frame::{FILE_HEAD, FRAME_HEAD, SECTOR};
 use super::super::snapshot_store::Damaged;
