@@ -4,7 +4,7 @@
 //! field numbers are facts of the protocol, the words are ours.
 #![allow(missing_docs, clippy::large_enum_variant, clippy::doc_markdown)]
 
-/// The API server's gRPC door.
+/// The API server's gRPC endpoint.
 pub mod resources {
     /// Version 1.
     pub mod v1 {
@@ -41,6 +41,19 @@ pub mod trireme {
 }
 
 pub use trireme::{raft, store};
+
+/// The Node service of the Container Storage Interface.
+pub mod csi {
+    /// Version 1.
+    pub mod v1 {
+        tonic::include_proto!("csi.v1");
+    }
+}
+
+/// The registration of plugins with a kubelet.
+pub mod pluginregistration {
+    tonic::include_proto!("pluginregistration");
+}
 
 /// KMS v2, the seam between an API server and a plugin that keeps its keys.
 pub mod kms {

@@ -1,21 +1,20 @@
-//! What a component is built with: a typed client, informers, work queues, controllers, claims and events.
+//! The library that components are built on: a typed client, informers, work queues, controllers, shard leases and events.
 //!
-//! Two ways lead to an API server, and everything here works over both: the gRPC door of ours (fences, causes and
-//! progress travel with requests and events) and Kubernetes' REST API of any.
+//! Everything works over two transports: Trireme's gRPC endpoint, which carries fences, causes and progress, and the REST
+//! API of any Kubernetes.
 //!
-//! Actors: an [`Informer`] is a task that alone writes its store; readers get immutable snapshots, subscribers get
-//! messages. All watches of a client over gRPC share one stream, owned by one task. A [`claims::ShardLease`] is a task that
-//! renews, takes over and gives back. An [`EventRecorder`] is a task that writes events behind a bounded mailbox. A
-//! [`Synced`] is a task that says how far a component is. A [`Controller`] takes keys out of its [`WorkQueue`] and runs a
-//! [`Reconciler`] on them.
+//! An [`Informer`] is a task that alone writes its store; readers get immutable snapshots and subscribers get messages. All
+//! gRPC watches of a client share one stream. A [`claims::ShardLease`] renews, acquires and releases shards. An
+//! [`EventRecorder`] writes events from a bounded queue. A [`Synced`] reports a component's progress. A [`Controller`]
+//! takes keys from its [`WorkQueue`] and runs a [`Reconciler`] on them.
 //!
 //! Invariants:
-//! - A subscriber of an informer sees every version that the informer saw, once and in order, or, after a gap that the
-//!   server has forgotten, the difference; never an older state after a newer one.
-//! - A key is reconciled by one worker at a time, never before the informers have seen the claim's revision, and never
-//!   again before they have seen its own writes.
-//! - Losing a claim pauses; nothing here ends the process.
-//! - No reconciler handles traces or fences: both travel task-locally ([`context`]).
+//! - A subscriber sees every version that the informer saw, once and in order, or the net difference after a relist. It
+//!   never sees an older state after a newer one.
+//! - A key is reconciled by one worker at a time, not before the informers have reached its lease's revision, and not again
+//!   before they have seen its own writes.
+//! - Losing a lease pauses work; nothing here exits the process.
+//! - Reconcilers do not handle traces or fences, which are task-local ([`context`]).
 
 mod api;
 pub mod backoff;
@@ -25,6 +24,7 @@ pub mod clock;
 mod config;
 pub mod context;
 mod controller;
+pub mod csi;
 mod decode;
 pub mod delegation;
 mod discovery;

@@ -21,6 +21,7 @@ const NAMES: &[&[&str]] = &[
     &["namespace"],
     &["nodeipam", "node-ipam"],
     &["nodelifecycle", "node-lifecycle"],
+    &["persistentvolume-attach-detach", "attachdetach"],
     &["persistentvolume-binder"],
     &["persistentvolume-protection", "pv-protection"],
     &["persistentvolumeclaim-protection", "pvc-protection"],

@@ -355,7 +355,15 @@ impl Cluster {
         resource: &ApiResource,
         informer: impl FnOnce(Builder<K>) -> Builder<K>,
     ) -> Informer<K> {
-        let all = Informer::<K>::dynamic(&self.reader, resource).metadata_only();
-        self.within_lead(informer(all)).start(&self.tasks)
+        self.for_leader(resource, |all| informer(all.metadata_only()))
+    }
+
+    /// All objects of a resource, as `informer` wants them: for one controller.
+    pub(crate) fn for_leader<K: Kept>(
+        &self,
+        resource: &ApiResource,
+        informer: impl FnOnce(Builder<K>) -> Builder<K>,
+    ) -> Informer<K> {
+        self.within_lead(informer(Informer::<K>::dynamic(&self.reader, resource))).start(&self.tasks)
     }
 }

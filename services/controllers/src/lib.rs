@@ -15,6 +15,7 @@
 //! replaces; names of what is created are chosen once; deletes name the uid.
 
 mod admission_policies;
+mod attachments;
 mod autoscaler;
 mod bootstrap;
 mod catalog;
@@ -191,6 +192,10 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
         // As in Kubernetes, this controller has no service account and uses the worker's own credentials.
         let (controller, reconciler) = token_secrets::controller(cluster, signer, root_ca);
         running.push((token_secrets::NAME, Box::pin(controller.run(workers, reconciler))));
+    }
+    if config.enabled(attachments::NAME) {
+        let work = attachments::run(cluster.acting_as("attachdetach-controller"), workers);
+        running.push((attachments::NAME, Box::pin(work)));
     }
     if config.enabled("resourcequota") {
         let work = quota::run(cluster.acting_as("resourcequota-controller"), workers);

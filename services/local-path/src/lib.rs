@@ -23,7 +23,7 @@ mod run;
 pub use run::main;
 
 /// The name of the provisioner and of its CSIDriver.
-const PROVISIONER: &str = "local-path.trireme.io";
+const PROVISIONER: &str = trireme_client::csi::LOCAL_PATH_DRIVER;
 
 #[cfg(test)]
 fn from_json<T: serde::de::DeserializeOwned>(value: &serde_json::Value) -> T {

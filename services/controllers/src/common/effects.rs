@@ -1,5 +1,6 @@
 //! Small pieces that executors share.
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use trireme_client::{Error, EventRecorder, EventType, Known};
 
 /// An Event that a planner wants recorded.
@@ -21,6 +22,10 @@ impl PlannedEvent {
 
     pub(crate) fn record(&self, recorder: &EventRecorder, object: &impl Known) {
         recorder.event(object, self.kind, &self.reason, &self.message);
+    }
+
+    pub(crate) fn record_for(&self, recorder: &EventRecorder, object: ObjectReference) {
+        recorder.event_for(object, self.kind, &self.reason, &self.message);
     }
 }
 

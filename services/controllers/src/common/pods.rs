@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use trireme_client::{Object, ObjectKey};
 
 use super::conditions;
-use crate::slim::Pod;
+use crate::slim::{Pod, Volume};
 
 /// The pod's phase.
 pub(crate) fn phase(pod: &Pod) -> &str {
@@ -39,8 +39,12 @@ pub(crate) struct Claimed {
 
 /// The claims that the pod's volumes name.
 pub(crate) fn claims(pod: &Pod) -> impl Iterator<Item = Claimed> + '_ {
-    let at = pod.key();
-    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).filter_map(move |volume| {
+    claims_of(pod.key(), pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default())
+}
+
+/// The claims that these volumes of the Pod `at` name.
+pub(crate) fn claims_of(at: ObjectKey, volumes: &[Volume]) -> impl Iterator<Item = Claimed> + '_ {
+    volumes.iter().filter_map(move |volume| {
         let (name, ephemeral) = match (&volume.persistent_volume_claim, &volume.ephemeral) {
             (Some(source), _) => (source.claim_name.clone(), false),
             (None, Some(_)) => (format!("{}-{}", at.name, volume.name), true),

@@ -1,0 +1,188 @@
+//! Attaches CSI volumes to the nodes of the Pods that use them, and detaches them afterwards.
+//!
+//! The controller writes VolumeAttachments, which the driver's attacher carries out, and each Node's `volumesAttached`, which
+//! allows its kubelet to mount. A key is a PersistentVolume, so no volume is attached to two nodes by concurrent decisions.
+
+mod consumer;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{AttachedVolume, Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::Instant;
+use trireme_client::{
+    Action, ApiResource, Client, Clock, Controller, DeleteParams, Error, EventRecorder, Informer, Object, ObjectKey,
+    Patch, PatchParams, PostParams, ReconcileError, Reconciler, Store, csi, storage,
+};
+
+use crate::cluster::Cluster;
+use crate::common::effects::ignore_not_found;
+use crate::volumes::claim_key;
+use consumer::Consumer;
+use plan::{Step, Volume};
+
+pub(crate) const NAME: &str = "persistentvolume-attach-detach";
+const BY_CLAIM: &str = "claim";
+const BY_NODE: &str = "node";
+const BY_VOLUME: &str = "volume";
+
+struct Attachments {
+    client: Client,
+    events: EventRecorder,
+    clock: Clock,
+    volumes: Store<PersistentVolume>,
+    claims: Store<PersistentVolumeClaim>,
+    consumers: Store<Consumer>,
+    nodes: Store<Node>,
+    drivers: Store<CSIDriver>,
+    attachments: Store<VolumeAttachment>,
+    /// For each volume, since when no Pod on a node has needed it. A new leader starts over, and so waits longer.
+    unwanted_since: Mutex<HashMap<String, BTreeMap<String, Instant>>>,
+}
+
+/// Runs the controller from the first volume of an external driver on. Until then the leader need not watch every Pod.
+pub(crate) async fn run(cluster: Cluster, workers: usize) {
+    let volumes = cluster.volumes();
+    let mut changes = volumes.subscribe();
+    while changes.recv().await.is_some_and(|event| Volume::of(event.change.object()).is_none()) {}
+    drop(changes);
+    let (controller, reconciler) = controller(&cluster, &volumes);
+    controller.run(workers, reconciler).await;
+}
+
+fn volume_of(attachment: &VolumeAttachment) -> Option<&str> {
+    attachment.spec.source.persistent_volume_name.as_deref()
+}
+
+fn controller(cluster: &Cluster, volumes: &Informer<PersistentVolume>) -> (Controller, Arc<dyn Reconciler>) {
+    let (claims, nodes) = (cluster.all_claims(), cluster.nodes());
+    let drivers = cluster.for_leader::<CSIDriver>(&ApiResource::of::<CSIDriver>(), |all| all);
+    let attachments = cluster.for_leader::<VolumeAttachment>(&ApiResource::of::<VolumeAttachment>(), |all| {
+        all.index(BY_VOLUME, |one| volume_of(one).map(str::to_owned).into_iter().collect())
+            .index(BY_NODE, |one| vec![one.spec.node_name.clone()])
+    });
+    let consumers = cluster.for_leader::<Consumer>(&ApiResource::of::<Pod>(), |all| {
+        all.fields(consumer::SELECTOR)
+            .transform(Consumer::strip)
+            .index(BY_CLAIM, |pod| pod.claims().map(|claim| claim.key.to_string()).collect())
+            .index(BY_NODE, |pod| pod.claims().take(1).map(|_| pod.node().to_owned()).collect())
+    });
+    let reconciler = Arc::new(Attachments {
+        client: cluster.client.clone(),
+        events: cluster.events("attachdetach-controller"),
+        clock: cluster.clock.clone(),
+        volumes: volumes.store(),
+        claims: claims.store(),
+        consumers: consumers.store(),
+        nodes: nodes.store(),
+        drivers: drivers.store(),
+        attachments: attachments.store(),
+        unwanted_since: Mutex::default(),
+    });
+    let [for_pods, for_nodes, for_drivers] = [(); 3].map(|()| reconciler.clone());
+    let controller = cluster
+        .leading(NAME)
+        .watch(volumes, |volume| Volume::of(volume).map(|_| volume.key()).into_iter().collect())
+        .watch(&attachments, |attachment| volume_of(attachment).map(ObjectKey::cluster).into_iter().collect())
+        .watch(&consumers, move |pod| for_pods.keys_of_pod(pod))
+        .depends_on(&claims, |change| {
+            storage::volume_name(change.object()).map(ObjectKey::cluster).into_iter().collect()
+        })
+        .depends_on(&nodes, move |change| for_nodes.keys_of_node(&change.object().key().name))
+        .depends_on(&drivers, move |change| for_drivers.keys_of_driver(&change.object().key().name));
+    (controller, reconciler)
+}
+
+#[async_trait::async_trait]
+impl Reconciler for Attachments {
+    async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
+        let stored = self.volumes.get(key);
+        let Some(volume) = stored.as_deref().and_then(Volume::of) else {
+            self.unwanted_since.lock().remove(&key.name);
+            return Ok(Action::Done);
+        };
+        let is_attachable = csi::requires_attachment(self.drivers.find("", &volume.source.driver).as_deref());
+        let consumers = stored.as_deref().filter(|_| is_attachable).map(|one| self.consumers_of(one));
+        let observed = plan::Observed {
+            consumers: consumers.unwrap_or_default(),
+            attachments: self.attachments.by_index(BY_VOLUME, &key.name),
+            nodes: &self.nodes,
+        };
+        let waiting = self.unwanted_since.lock().get(&key.name).cloned().unwrap_or_default();
+        let plan = plan::plan(&volume, &observed, &waiting, self.clock.monotonic());
+        self.unwanted_since.lock().insert(key.name.clone(), plan.unwanted_since);
+        for step in plan.steps {
+            self.execute(&volume, step).await?;
+        }
+        Ok(plan.recheck.map_or(Action::Done, Action::RequeueAfter))
+    }
+}
+
+impl Attachments {
+    fn keys_of_pod(&self, pod: &Consumer) -> Vec<ObjectKey> {
+        let claims = pod.claims().filter_map(|claim| self.claims.get(&claim.key));
+        claims.filter_map(|claim| storage::volume_name(&claim).map(ObjectKey::cluster)).collect()
+    }
+
+    fn keys_of_node(&self, node: &str) -> Vec<ObjectKey> {
+        let attachments = self.attachments.by_index(BY_NODE, node);
+        let attached = attachments.iter().filter_map(|attachment| volume_of(attachment).map(ObjectKey::cluster));
+        attached.chain(self.consumers.by_index(BY_NODE, node).iter().flat_map(|pod| self.keys_of_pod(pod))).collect()
+    }
+
+    fn keys_of_driver(&self, driver: &str) -> Vec<ObjectKey> {
+        let is_served = |volume: &PersistentVolume| Volume::of(volume).is_some_and(|one| one.source.driver == driver);
+        self.volumes.list().iter().filter(|volume| is_served(volume)).map(|volume| volume.key()).collect()
+    }
+
+    /// The Pods that use the claim which is bound to this volume.
+    fn consumers_of(&self, volume: &PersistentVolume) -> Vec<Arc<Consumer>> {
+        let claim = claim_key(volume).and_then(|key| self.claims.get(&key));
+        let is_bound = |claim: &Arc<PersistentVolumeClaim>| {
+            storage::refers_to(volume, claim) && storage::volume_name(claim) == volume.metadata.name.as_deref()
+        };
+        let Some(claim) = claim.filter(is_bound) else { return Vec::new() };
+        let mut pods = self.consumers.by_index(BY_CLAIM, &claim.key().to_string());
+        pods.retain(|pod| pod.may_use(&claim));
+        pods
+    }
+
+    async fn execute(&self, volume: &Volume<'_>, step: Step) -> Result<(), Error> {
+        let attachments = self.client.api::<VolumeAttachment>();
+        match step {
+            Step::Attach { node } => {
+                attachments.create(&PostParams::default(), &volume.attachment(&node)).await.map(drop)
+            }
+            Step::Detach { attachment } => {
+                let exactly = DeleteParams::uid(attachment.uid());
+                ignore_not_found(attachments.delete(&attachment.key().name, &exactly).await)
+            }
+            Step::SetAttached { node, is_attached } => self.set_attached(&node, volume, is_attached).await,
+            Step::Event { pod, event } => {
+                event.record_for(&self.events, pod.reference());
+                Ok(())
+            }
+        }
+    }
+
+    /// Fails with a conflict if the Node has changed since the plan saw it, for example by starting to use the volume.
+    async fn set_attached(&self, node: &Node, volume: &Volume<'_>, is_attached: bool) -> Result<(), Error> {
+        let name = volume.unique_name();
+        let mut listed = node.status.as_ref().and_then(|status| status.volumes_attached.clone()).unwrap_or_default();
+        listed.retain(|other| other.name != name);
+        listed.extend(is_attached.then(|| AttachedVolume { name, device_path: String::new() }));
+        let patch = Patch::Merge(json!({
+            "metadata": {"resourceVersion": node.metadata.resource_version},
+            "status": {"volumesAttached": (!listed.is_empty()).then_some(listed)},
+        }));
+        ignore_not_found(
+            self.client.api::<Node>().patch_status(&node.key().name, &PatchParams::default(), &patch).await,
+        )
+    }
+}

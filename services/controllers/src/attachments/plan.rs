@@ -1,0 +1,209 @@
+//! The next steps for one volume. No I/O.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node, PersistentVolume};
+use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use tokio::time::Instant;
+use trireme_client::{Object, Store, csi, storage};
+
+use super::consumer::Consumer;
+use crate::common::effects::PlannedEvent;
+
+/// How long an unhealthy node may keep a volume that no Pod there needs.
+const FORCE_DETACH_AFTER: Duration = Duration::from_secs(6 * 60);
+const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+/// A PersistentVolume of an external CSI driver.
+pub(super) struct Volume<'a> {
+    name: &'a str,
+    pub(super) source: &'a CSIPersistentVolumeSource,
+    allows_several_nodes: bool,
+}
+
+pub(super) struct Observed<'a> {
+    /// The Pods that need the volume attached.
+    pub(super) consumers: Vec<Arc<Consumer>>,
+    pub(super) attachments: Vec<Arc<VolumeAttachment>>,
+    pub(super) nodes: &'a Store<Node>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// To be executed in order, until one fails.
+    pub(super) steps: Vec<Step>,
+    /// The nodes that still use the volume although no Pod there needs it.
+    pub(super) unwanted_since: BTreeMap<String, Instant>,
+    pub(super) recheck: Option<Duration>,
+}
+
+#[derive(Debug)]
+pub(super) enum Step {
+    Attach {
+        node: String,
+    },
+    Detach {
+        attachment: Arc<VolumeAttachment>,
+    },
+    /// Adds the volume to the Node's `volumesAttached`, or removes it.
+    SetAttached {
+        node: Arc<Node>,
+        is_attached: bool,
+    },
+    Event {
+        pod: Arc<Consumer>,
+        event: PlannedEvent,
+    },
+}
+
+impl<'a> Volume<'a> {
+    pub(super) fn of(volume: &'a PersistentVolume) -> Option<Self> {
+        let spec = volume.spec.as_ref()?;
+        Some(Self {
+            name: volume.metadata.name.as_deref()?,
+            source: spec.csi.as_ref().filter(|source| source.driver != csi::LOCAL_PATH_DRIVER)?,
+            allows_several_nodes: spec.access_modes.iter().flatten().any(|mode| mode.ends_with("Many")),
+        })
+    }
+
+    pub(super) fn unique_name(&self) -> String {
+        csi::unique_name(&self.source.driver, &self.source.volume_handle)
+    }
+
+    pub(super) fn attachment(&self, node: &str) -> VolumeAttachment {
+        let source =
+            VolumeAttachmentSource { persistent_volume_name: Some(self.name.to_owned()), inline_volume_spec: None };
+        VolumeAttachment {
+            metadata: ObjectMeta { name: Some(csi::attachment_name(self.source, node)), ..ObjectMeta::default() },
+            spec: VolumeAttachmentSpec { attacher: self.source.driver.clone(), node_name: node.to_owned(), source },
+            status: None,
+        }
+    }
+}
+
+/// `unwanted_since` is that of the previous plan.
+pub(super) fn plan(
+    volume: &Volume<'_>,
+    observed: &Observed<'_>,
+    unwanted_since: &BTreeMap<String, Instant>,
+    now: Instant,
+) -> Plan {
+    let mut wanted: BTreeMap<&str, Vec<Arc<Consumer>>> = BTreeMap::new();
+    for pod in &observed.consumers {
+        if observed.nodes.find("", pod.node()).is_some_and(|node| is_managed(&node)) {
+            wanted.entry(pod.node()).or_default().push(pod.clone());
+        }
+    }
+    let is_ours =
+        |one: &&Arc<VolumeAttachment>| one.key().name == csi::attachment_name(volume.source, &one.spec.node_name);
+    let attachments: BTreeMap<&str, &Arc<VolumeAttachment>> =
+        observed.attachments.iter().filter(is_ours).map(|one| (one.spec.node_name.as_str(), one)).collect();
+
+    let mut plan = Plan::default();
+    // Someone else has deleted these attachments.
+    let name = volume.unique_name();
+    for node in observed.nodes.list().into_iter().filter(|node| csi::is_attached(node, &name)) {
+        if attachments.get(node.key().name.as_str()).is_none_or(|attachment| attachment.is_deleting()) {
+            plan.steps.push(Step::SetAttached { node, is_attached: false });
+        }
+    }
+    for (&node_name, &attachment) in attachments.iter().filter(|(_, attachment)| !attachment.is_deleting()) {
+        match (observed.nodes.find("", node_name), wanted.get(node_name)) {
+            (Some(node), Some(pods)) => plan.follow(volume, attachment, node, pods),
+            (Some(node), None) => {
+                let since = unwanted_since.get(node_name).copied().unwrap_or(now);
+                plan.detach(volume, attachment, node, since, now);
+            }
+            (None, _) => plan.steps.push(Step::Detach { attachment: attachment.clone() }),
+        }
+    }
+    // A node has the volume until its VolumeAttachment is gone.
+    let mut holder = attachments.keys().next().copied();
+    for (&node, pods) in wanted.iter().filter(|(node, _)| !attachments.contains_key(*node)) {
+        match holder.filter(|_| !volume.allows_several_nodes) {
+            Some(holder) => {
+                let message = multi_attach_error(volume, wanted.get(holder).map(Vec::as_slice).unwrap_or_default());
+                plan.notify(pods, || PlannedEvent::warning("FailedAttachVolume", &message));
+            }
+            None => {
+                plan.steps.push(Step::Attach { node: node.to_owned() });
+                holder = Some(node);
+            }
+        }
+    }
+    plan
+}
+
+impl Plan {
+    /// Reports the attacher's result to the node and its Pods.
+    fn follow(&mut self, volume: &Volume<'_>, attachment: &VolumeAttachment, node: Arc<Node>, pods: &[Arc<Consumer>]) {
+        let status = attachment.status.clone().unwrap_or_default();
+        let name = volume.name;
+        if status.attached != csi::is_attached(&node, &volume.unique_name()) {
+            self.steps.push(Step::SetAttached { node, is_attached: status.attached });
+            if status.attached {
+                let message = format!("AttachVolume.Attach succeeded for volume {name:?} ");
+                self.notify(pods, || PlannedEvent::normal("SuccessfulAttachVolume", &message));
+            }
+        }
+        if let Some(error) = status.attach_error.filter(|_| !status.attached) {
+            let cause = error.message.unwrap_or_default();
+            let message = format!("AttachVolume.Attach failed for volume {name:?} : {cause}");
+            self.notify(pods, || PlannedEvent::warning("FailedAttachVolume", &message));
+        }
+    }
+
+    /// Detaching a mounted volume can corrupt it, so that waits for the kubelet unless the node has failed.
+    fn detach(
+        &mut self,
+        volume: &Volume<'_>,
+        attachment: &Arc<VolumeAttachment>,
+        node: Arc<Node>,
+        since: Instant,
+        now: Instant,
+    ) {
+        let name = volume.unique_name();
+        let remaining = (since + FORCE_DETACH_AFTER).saturating_duration_since(now);
+        let is_forced = is_out_of_service(&node) || (remaining.is_zero() && !is_ready(&node));
+        if csi::is_in_use(&node, &name) && !is_forced {
+            self.unwanted_since.insert(node.key().name, since);
+            self.recheck = self.recheck.into_iter().chain((!remaining.is_zero()).then_some(remaining)).min();
+            return;
+        }
+        if csi::is_attached(&node, &name) {
+            self.steps.push(Step::SetAttached { node, is_attached: false });
+        }
+        self.steps.push(Step::Detach { attachment: attachment.clone() });
+    }
+
+    fn notify(&mut self, pods: &[Arc<Consumer>], event: impl Fn() -> PlannedEvent) {
+        self.steps.extend(pods.iter().map(|pod| Step::Event { pod: pod.clone(), event: event() }));
+    }
+}
+
+fn multi_attach_error(volume: &Volume<'_>, users: &[Arc<Consumer>]) -> String {
+    let mut names: Vec<String> = users.iter().map(|pod| pod.key().name).collect();
+    names.sort();
+    let cause = match names.as_slice() {
+        [] => "Volume is already exclusively attached to one node and can't be attached to another".to_owned(),
+        names => format!("Volume is already used by pod(s) {}", names.join(", ")),
+    };
+    format!("Multi-Attach error for volume {:?} {cause}", volume.name)
+}
+
+fn is_managed(node: &Node) -> bool {
+    storage::annotation(&node.metadata, MANAGED).is_some()
+}
+
+fn is_ready(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+fn is_out_of_service(node: &Node) -> bool {
+    node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE)
+}
