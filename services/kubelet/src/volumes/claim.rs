@@ -11,8 +11,10 @@ const PROTECTION: &str = "kubernetes.io/pvc-protection";
 const GID: &str = "pv.beta.kubernetes.io/gid";
 
 /// A PersistentVolume as one Pod uses it.
+#[derive(Clone)]
 pub(super) struct BoundVolume {
     pub(super) claimed: Claimed,
+    pub(super) claim: PersistentVolumeClaim,
     pub(super) spec: PersistentVolumeSpec,
     pub(super) read_only: bool,
 }
@@ -38,7 +40,7 @@ pub(super) async fn resolve(pod: &Pod, volume: &Volume, objects: &dyn Objects) -
     let gid = metadata.annotations.as_ref().and_then(|annotations| annotations.get(GID)?.parse().ok());
     let claimed =
         Claimed { namespace: namespace.to_owned(), claim: name, volume: metadata.name.unwrap_or_default(), gid };
-    Ok(Some(BoundVolume { claimed, spec, read_only }))
+    Ok(Some(BoundVolume { claimed, claim, spec, read_only }))
 }
 
 /// The scheduler has checked this, unless the Pod came with a `nodeName`.
@@ -97,10 +99,9 @@ fn is_controlled_by(claim: &PersistentVolumeClaim, pod: &Pod) -> bool {
 fn check_mode(pod: &Pod, volume: &str, spec: &PersistentVolumeSpec) -> Result<()> {
     let mode = spec.volume_mode.as_deref().unwrap_or("Filesystem");
     let problem = match (mode, super::needs::is_device(pod, volume)) {
-        ("Filesystem", false) => return Ok(()),
         ("Filesystem", true) => "but is specified in volumeDevices",
-        (_, false) => "but is specified in volumeMounts",
-        (_, true) => "which this kubelet does not support",
+        ("Block", false) => "but is specified in volumeMounts",
+        _ => return Ok(()),
     };
     Err(Error::Pod(format!("volume {volume} has volumeMode {mode}, {problem}")))
 }

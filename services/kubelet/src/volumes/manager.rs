@@ -11,6 +11,7 @@ use super::volume::{Mounted, Volumes};
 use super::{VolumeRoot, needs, plugins};
 use crate::api::{Events, Objects};
 use crate::blocking;
+use crate::csi::Csi;
 use crate::error::{Error, Result};
 use crate::pod::fields::Surroundings;
 use crate::pod::view;
@@ -37,6 +38,8 @@ pub struct Dependencies {
     pub root: VolumeRoot,
     /// `--local-path-dir`.
     pub local_path_dir: Option<PathBuf>,
+    /// `None` without an API server.
+    pub csi: Option<Csi>,
     /// The node's values for the downward API.
     pub around: Surroundings,
     /// The source of ConfigMaps, Secrets, claims and tokens.
@@ -56,7 +59,7 @@ pub struct VolumeManager {
 impl VolumeManager {
     /// Starts the actor.
     pub fn start(dependencies: Dependencies) -> Self {
-        let plugins: Arc<[_]> = plugins::built_in(dependencies.local_path_dir.clone()).into();
+        let plugins: Arc<[_]> = plugins::built_in(dependencies.local_path_dir.clone(), dependencies.csi.clone()).into();
         let dependencies = Arc::new(dependencies);
         let create = move || Manager {
             dependencies: dependencies.clone(),

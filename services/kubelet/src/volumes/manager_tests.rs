@@ -94,6 +94,7 @@ impl Fixture {
         VolumeManager::start(Dependencies {
             root: self.root(),
             local_path_dir,
+            csi: None,
             around: Default::default(),
             objects: self.api.clone(),
             events: self.api.clone(),
@@ -373,5 +374,5 @@ async fn unbound_claims_block_devices_and_a_disabled_driver_are_reported() {
     let containers = json!([{"name": "c", "volumeDevices": [{"name": "v", "devicePath": "/dev/v"}]}]);
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
     manager.all(&pod("block", json!({"containers": containers, "volumes": volumes}))).await.unwrap_err();
-    fixture.reports("volume v has volumeMode Block, which this kubelet does not support").await;
+    fixture.reports("volumeMode Block is supported only for CSI drivers").await;
 }

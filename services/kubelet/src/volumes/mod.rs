@@ -8,6 +8,7 @@ mod atomic;
 mod certificates;
 mod claim;
 mod credentials;
+mod devices;
 mod empty_dir;
 mod host_path;
 mod manager;
@@ -30,6 +31,7 @@ mod trust;
 mod volume;
 
 pub use credentials::Credentials;
+pub use devices::devices;
 pub use manager::{Dependencies, VolumeManager};
 pub use needs::warm;
 pub use root::VolumeRoot;

@@ -17,6 +17,10 @@ impl VolumeRoot {
         let mut own_hosts = false;
         for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
             own_hosts |= mount.mount_path == "/etc/hosts";
+            if let Some(image) = crate::pod::spec::image_volumes::mount(pod, mount, env)? {
+                mounts.push(image);
+                continue;
+            }
             let volume = volumes.get(&mount.name).ok_or_else(|| {
                 Error::Pod(format!(
                     "cannot find volume \"{}\" to mount into container \"{}\"",

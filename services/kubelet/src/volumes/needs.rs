@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume, Vol
 use std::collections::BTreeSet;
 
 /// The volumes that a container uses. Others are not set up, so they cannot keep a Pod from starting.
+/// Image volumes are left to the runtime.
 pub(super) fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
     let spec = spec(pod);
     let containers = spec.containers.iter().chain(view::init_containers(pod));
@@ -13,7 +14,7 @@ pub(super) fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
     let ephemeral = spec.ephemeral_containers.iter().flatten();
     let mounts = mounts.chain(ephemeral.flat_map(|container| container.volume_mounts.iter().flatten()));
     let used: BTreeSet<&str> = mounts.map(|mount| mount.name.as_str()).chain(devices(pod)).collect();
-    spec.volumes.iter().flatten().filter(move |volume| used.contains(volume.name.as_str()))
+    spec.volumes.iter().flatten().filter(move |volume| used.contains(volume.name.as_str()) && volume.image.is_none())
 }
 
 /// Whether a container lists this volume in `volumeDevices`.

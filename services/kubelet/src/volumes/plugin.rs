@@ -3,8 +3,7 @@
 //! Setting up has two steps. [`Plugin::prepare`] reads from the API server and is dropped when the Pod is deleted.
 //! [`Mounter::set_up`] changes the node, runs on a thread that may block, and always finishes before a teardown begins.
 //!
-//! The manager runs one operation at a time for each PersistentVolume and counts the Pods that use it, so a plugin
-//! with node-wide state (CSI staging, for example) creates it for the first user and removes it after the last.
+//! The manager runs one operation at a time for each PersistentVolume, and reports whether other Pods use it.
 
 use super::claim::BoundVolume;
 use super::credentials::Credentials;
@@ -16,6 +15,7 @@ use crate::pod::fields::Surroundings;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use std::path::Path;
+use std::time::Duration;
 
 /// Where a volume is defined.
 #[derive(Clone, Copy)]
@@ -54,6 +54,11 @@ pub(super) trait Plugin: Send + Sync {
     /// Recognises a volume that an earlier kubelet process set up completely. With `None` it is set up again, which
     /// suits plugins that need nothing from the API server. May block.
     fn recover(&self, _dir: &Path) -> Option<Mounted> {
+        None
+    }
+
+    /// How often a volume that is set up is prepared and set up again, besides the refreshes of Pod syncs.
+    fn refresh_period(&self) -> Option<Duration> {
         None
     }
 

@@ -136,6 +136,9 @@ impl PodVolumes {
             if volume.failures == 0 && volume.needs_set_up() {
                 volume.due = Some(now);
                 volume.span = volume.mounted.is_none().then(|| span.clone());
+            } else if matches!(volume.step, Step::Idle) && volume.refresh_period().is_some() {
+                // A volume that was recovered from disk has no refresh scheduled.
+                volume.due.get_or_insert(now);
             }
         }
         self.desired = Some(pod);
@@ -159,6 +162,10 @@ impl VolumeState {
         self.mounted.as_ref().is_none_or(|mounted| mounted.kind == Kind::Projected)
     }
 
+    fn refresh_period(&self) -> Option<Duration> {
+        self.plugin.as_ref()?.refresh_period()
+    }
+
     pub(super) fn is_due(&self, now: Instant) -> bool {
         matches!(self.step, Step::Idle) && self.due.is_some_and(|due| due <= now)
     }
@@ -171,7 +178,8 @@ impl VolumeState {
         });
         // A refresh that was requested during this attempt may be for newer contents.
         let requested = self.due.filter(|_| self.needs_set_up());
-        self.due = requested.or(renewal);
+        let periodic = self.refresh_period().map(|period| now + period);
+        self.due = requested.or(renewal.into_iter().chain(periodic).min());
     }
 
     pub(super) fn fail(&mut self, now: Instant) {

@@ -6,6 +6,7 @@ use crate::pod::view::{self, spec};
 use futures::future::join_all;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeSet, HashMap};
 
@@ -75,6 +76,11 @@ impl Tokens {
                 None => Err(error),
             },
         }
+    }
+
+    /// When the token that [`Self::get`] returned last expires.
+    pub(super) fn expiry(&self, projection: &ServiceAccountTokenProjection) -> Option<Time> {
+        self.held.get(&key(projection)).map(|held| Time(held.expires))
     }
 
     /// When the next token is due.

@@ -34,6 +34,8 @@ pub enum Kind {
     HostPath,
     /// A directory that outlives the Pod.
     Persistent,
+    /// A raw block device that outlives the Pod.
+    Block,
 }
 
 /// The claim and the PersistentVolume behind a Pod's volume.

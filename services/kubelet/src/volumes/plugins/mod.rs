@@ -1,17 +1,19 @@
 //! The built-in volume plugins.
 
+mod csi;
 mod empty_dir;
 mod host_path;
 mod persistent;
 mod projected;
 
 use super::plugin::Plugin;
+use crate::csi::Csi;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// All plugins. `local_path_dir` is `--local-path-dir`.
-pub(super) fn built_in(local_path_dir: Option<PathBuf>) -> Vec<Arc<dyn Plugin>> {
-    vec![
+pub(super) fn built_in(local_path_dir: Option<PathBuf>, csi: Option<Csi>) -> Vec<Arc<dyn Plugin>> {
+    let mut plugins: Vec<Arc<dyn Plugin>> = vec![
         Arc::new(projected::Files::Projected),
         Arc::new(projected::Files::ConfigMap),
         Arc::new(projected::Files::Secret),
@@ -19,5 +21,8 @@ pub(super) fn built_in(local_path_dir: Option<PathBuf>) -> Vec<Arc<dyn Plugin>> 
         Arc::new(empty_dir::EmptyDir),
         Arc::new(host_path::HostPath),
         Arc::new(persistent::NodeLocal { local_path_dir }),
-    ]
+    ];
+    // Last, since the built-in local-path driver's volumes are CSI volumes too.
+    plugins.extend(csi.map(|csi| Arc::new(csi::CsiPlugin(csi)) as Arc<dyn Plugin>));
+    plugins
 }

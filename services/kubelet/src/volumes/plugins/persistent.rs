@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
+use trireme_client::csi::LOCAL_PATH_DRIVER;
 
-const LOCAL_PATH_DRIVER: &str = "local-path.trireme.io";
 const RECORD: &str = "volume.json";
 
 pub(super) struct NodeLocal {
@@ -48,6 +48,9 @@ impl Plugin for NodeLocal {
     async fn prepare(&self, source: Source<'_>, request: &mut Request<'_>) -> Result<Option<Box<dyn Mounter>>> {
         let Source::Persistent(bound) = source else { return Ok(None) };
         let Some(location) = Location::of(&bound.spec) else { return Ok(None) };
+        if bound.spec.volume_mode.as_deref() == Some("Block") {
+            return Err(Error::Pod("volumeMode Block is supported only for CSI drivers".into()));
+        }
         if let Some(options) = bound.spec.mount_options.as_ref().filter(|options| !options.is_empty()) {
             let options = options.join(",");
             return Err(Error::Pod(format!("mount options are not supported for this volume type: {options}")));

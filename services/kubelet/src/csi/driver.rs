@@ -1,0 +1,109 @@
+//! A client for the Node service of one CSI driver.
+
+use crate::error::{Error, Result};
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Response, Status};
+use tracing::Instrument as _;
+use trireme_proto::csi::v1::{self as pb, node_client::NodeClient};
+use trireme_telemetry::attributes::{RPC_METHOD, RPC_SYSTEM};
+use trireme_telemetry::{Kind, SpanExt as _};
+
+pub(crate) use pb::node_service_capability::rpc::Type as Capability;
+
+/// As upstream. A call that exceeds it is repeated, which the specification requires drivers to tolerate.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A failed call, worded as Go's gRPC clients word it.
+#[derive(Debug, thiserror::Error)]
+#[error("rpc error: code = {:?} desc = {}", .0.code(), .0.message())]
+pub(crate) struct CallError(pub(crate) Status);
+
+impl From<CallError> for Error {
+    fn from(error: CallError) -> Self {
+        Self::Pod(error.to_string())
+    }
+}
+
+/// A registered driver. Requests may hold secrets and are never logged.
+#[derive(Debug)]
+pub(crate) struct Driver {
+    pub(super) name: String,
+    pub(super) info: pb::NodeGetInfoResponse,
+    capabilities: Vec<Capability>,
+    client: NodeClient<Channel>,
+}
+
+/// A channel that connects to a unix socket when it is used, and again after the server has restarted.
+pub(super) fn channel(socket: &Path, timeout: Duration) -> Result<Channel> {
+    let endpoint = Endpoint::from_shared(format!("unix://{}", socket.display()));
+    let endpoint = endpoint.map_err(|error| Error::Pod(format!("invalid socket path {socket:?}: {error}")))?;
+    Ok(endpoint.timeout(timeout).connect_lazy())
+}
+
+impl Driver {
+    /// Reads the node's identity and the capabilities from the driver at `socket`.
+    pub(super) async fn connect(name: String, socket: &Path) -> Result<Self> {
+        let mut client = NodeClient::new(channel(socket, TIMEOUT)?);
+        let info = client.node_get_info(pb::NodeGetInfoRequest {}).await.map_err(CallError)?.into_inner();
+        if info.node_id.is_empty() {
+            return Err(Error::Pod("NodeGetInfo returned an empty node ID".into()));
+        }
+        let listed = client.node_get_capabilities(pb::NodeGetCapabilitiesRequest {}).await.map_err(CallError)?;
+        let capabilities = listed.into_inner().capabilities.iter().filter_map(|one| Some(one.rpc?.r#type())).collect();
+        Ok(Self { name, info, capabilities, client })
+    }
+
+    pub(crate) fn supports(&self, capability: Capability) -> bool {
+        self.capabilities.contains(&capability)
+    }
+
+    pub(crate) async fn stage(&self, request: pb::NodeStageVolumeRequest) -> Result<(), CallError> {
+        self.call("NodeStageVolume", request, async |client, request| client.node_stage_volume(request).await).await
+    }
+
+    pub(crate) async fn unstage(&self, request: pb::NodeUnstageVolumeRequest) -> Result<(), CallError> {
+        self.call("NodeUnstageVolume", request, async |client, request| client.node_unstage_volume(request).await).await
+    }
+
+    pub(crate) async fn publish(&self, request: pb::NodePublishVolumeRequest) -> Result<(), CallError> {
+        self.call("NodePublishVolume", request, async |client, request| client.node_publish_volume(request).await).await
+    }
+
+    pub(crate) async fn unpublish(&self, request: pb::NodeUnpublishVolumeRequest) -> Result<(), CallError> {
+        self.call("NodeUnpublishVolume", request, async |client, request| client.node_unpublish_volume(request).await)
+            .await
+    }
+
+    pub(crate) async fn expand(&self, request: pb::NodeExpandVolumeRequest) -> Result<(), CallError> {
+        self.call("NodeExpandVolume", request, async |client, request| client.node_expand_volume(request).await).await
+    }
+
+    /// Makes a call, measures it, and adds it to the current trace if there is one.
+    async fn call<T, R>(
+        &self,
+        method: &'static str,
+        message: T,
+        send: impl AsyncFnOnce(&mut NodeClient<Channel>, Request<T>) -> Result<Response<R>, Status>,
+    ) -> Result<(), CallError> {
+        let span = match trireme_telemetry::current() {
+            Some(_) => trireme_telemetry::span(method).kind(Kind::Client).attribute(RPC_SYSTEM, "grpc").start(),
+            None => tracing::Span::none(),
+        };
+        span.attribute(RPC_METHOD, method);
+        let mut request = span.in_scope(|| crate::cri::carry(message));
+        request.set_timeout(TIMEOUT);
+
+        let started = Instant::now();
+        let outcome = send(&mut self.client.clone(), request).instrument(span.clone()).await;
+        let code = outcome.as_ref().map_or_else(|status| format!("{:?}", status.code()), |_| "OK".to_owned());
+        let labels = [
+            ("driver_name", self.name.clone()),
+            ("method_name", format!("/csi.v1.Node/{method}")),
+            ("grpc_status_code", code),
+        ];
+        metrics::histogram!("csi_operations_seconds", &labels).record(started.elapsed().as_secs_f64());
+        outcome.map(drop).map_err(CallError).inspect_err(|error| span.fail(error.to_string()))
+    }
+}

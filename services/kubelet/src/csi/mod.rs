@@ -1,0 +1,65 @@
+//! The node's side of the Container Storage Interface: which drivers are registered, and which volumes are in use.
+//!
+//! The [`registry`] actor finds drivers by their sockets. The [`reporter`] actor publishes them in the CSINode, and the
+//! volumes of the [`staging`] directory in the Node's status. Mounting is the volume manager's work.
+
+mod driver;
+mod node_info;
+mod registry;
+mod reporter;
+mod staging;
+
+pub(crate) use driver::{CallError, Capability, Driver};
+pub(crate) use staging::{Staging, VolumeId};
+
+use crate::api::Events;
+use crate::error::{Error, Result};
+use k8s_openapi::api::core::v1::Node;
+use registry::{Registered, Registry};
+use reporter::{ReportVolumes, Reporter};
+use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::watch;
+use trireme_client::Client;
+use trireme_service::actor::Address;
+
+/// A handle to the node's CSI drivers.
+#[derive(Clone)]
+pub struct Csi {
+    pub(crate) client: Client,
+    pub(crate) node_name: String,
+    pub(crate) events: Arc<dyn Events>,
+    pub(crate) staging: Staging,
+    registered: watch::Receiver<Registered>,
+    reporter: Address<Reporter>,
+    /// The actor stops with its last address.
+    _registry: Address<Registry>,
+}
+
+impl Csi {
+    /// Creates the plugin directories below `root_dir` and starts the actors.
+    pub fn start(root_dir: &Path, node_name: &str, client: &Client, events: &Arc<dyn Events>) -> Result<Self> {
+        let staging = Staging::open(root_dir)?;
+        let (registry, registered) = Registry::start(root_dir)?;
+        let (client, node_name, events) = (client.clone(), node_name.to_owned(), events.clone());
+        let reporter = Reporter::start(reporter::Sources {
+            client: client.clone(),
+            node_name: node_name.clone(),
+            events: events.clone(),
+            staging: staging.clone(),
+            registered: registered.clone(),
+        });
+        Ok(Self { client, node_name, events, staging, registered, reporter, _registry: registry })
+    }
+
+    /// The registered driver of this name.
+    pub(crate) fn driver(&self, name: &str) -> Result<Arc<Driver>> {
+        let missing = || Error::Pod(format!("driver name {name} not found in the list of registered CSI drivers"));
+        self.registered.borrow().drivers.get(name).cloned().ok_or_else(missing)
+    }
+
+    /// Updates the Node's `volumesInUse` from the staging directory and returns the Node. A failed update is retried.
+    pub(crate) async fn report_volumes(&self) -> Result<Node> {
+        self.reporter.send(ReportVolumes).await.map_err(|error| Error::Pod(format!("CSI reporter: {error}")))?
+    }
+}

@@ -1,0 +1,122 @@
+//! The actor that publishes the node's CSI drivers and the volumes that it uses.
+
+use super::node_info;
+use super::registry::Registered;
+use super::staging::Staging;
+use crate::api::Events;
+use crate::blocking;
+use crate::error::Result;
+use actix::{Actor, ActorFutureExt as _, AsyncContext as _, AtomicResponse, Context, Handler, Message, SpawnHandle};
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::storage::v1::CSINode;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use trireme_client::context::untraced;
+use trireme_client::{Client, Patch, PatchParams, PostParams};
+use trireme_service::actor::{self, Address, Limits};
+
+const RETRY: Duration = Duration::from_secs(2);
+/// Restores both reports after the Node has been deleted and registered again.
+const RESYNC: Duration = Duration::from_secs(300);
+
+pub(super) struct Sources {
+    pub(super) client: Client,
+    pub(super) node_name: String,
+    pub(super) events: Arc<dyn Events>,
+    pub(super) staging: Staging,
+    pub(super) registered: watch::Receiver<Registered>,
+}
+
+pub(super) struct Reporter {
+    sources: Arc<Sources>,
+    next_report: Option<SpawnHandle>,
+}
+
+#[derive(Message)]
+#[rtype(result = "Result<Node>")]
+pub(super) struct ReportVolumes;
+
+impl Reporter {
+    pub(super) fn start(sources: Sources) -> Address<Self> {
+        let sources = Arc::new(sources);
+        actor::spawn("csi reporter", move || Self { sources: sources.clone(), next_report: None }, Limits::default())
+    }
+}
+
+impl Actor for Reporter {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.spawn(actix::fut::wrap_future(untraced(self.sources.clone().follow_drivers())));
+        ctx.notify(ReportVolumes);
+    }
+}
+
+impl Handler<ReportVolumes> for Reporter {
+    /// One at a time, so that an older list never overwrites a newer one.
+    type Result = AtomicResponse<Self, Result<Node>>;
+
+    fn handle(&mut self, _: ReportVolumes, _: &mut Context<Self>) -> Self::Result {
+        let report = actix::fut::wrap_future(untraced(self.sources.clone().report_volumes()));
+        AtomicResponse::new(Box::pin(report.map(|outcome, reporter: &mut Self, ctx| {
+            let next = ctx.notify_later(ReportVolumes, if outcome.is_ok() { RESYNC } else { RETRY });
+            if let Some(earlier) = reporter.next_report.replace(next) {
+                ctx.cancel_future(earlier);
+            }
+            outcome
+        })))
+    }
+}
+
+impl Sources {
+    async fn report_volumes(self: Arc<Self>) -> Result<Node> {
+        let staging = self.staging.clone();
+        let in_use = blocking::run(move || staging.attachable_volumes()).await?;
+        let in_use = (!in_use.is_empty()).then_some(in_use);
+        let nodes = self.client.api::<Node>();
+        let node = nodes.get(&self.node_name).await?;
+        if node.status.as_ref().and_then(|status| status.volumes_in_use.as_ref()) == in_use.as_ref() {
+            return Ok(node);
+        }
+        let patch = Patch::Merge(json!({"status": {"volumesInUse": in_use}}));
+        Ok(nodes.patch_status(&self.node_name, &PatchParams::default(), &patch).await?)
+    }
+
+    async fn follow_drivers(self: Arc<Self>) {
+        let mut registered = self.registered.clone();
+        while registered.wait_for(|registered| registered.is_complete).await.is_ok() {
+            let outcome = self.report_drivers().await;
+            // The Node is not found until the kubelet has registered it.
+            if let Some(error) = outcome.as_ref().err().filter(|error| !error.is_not_found()) {
+                tracing::info!(%error, "failed to update the CSINode");
+            }
+            let _ = tokio::time::timeout(if outcome.is_ok() { RESYNC } else { RETRY }, registered.changed()).await;
+        }
+    }
+
+    async fn report_drivers(&self) -> Result<()> {
+        let (nodes, csi_nodes) = (self.client.api::<Node>(), self.client.api::<CSINode>());
+        let node = nodes.get(&self.node_name).await?;
+        let drivers = self.registered.borrow().drivers.clone();
+        let plan = node_info::plan(&node, drivers.iter().map(|(name, driver)| (name.as_str(), &driver.info)));
+        for collision in plan.collisions {
+            self.events.node(true, "CSIDriverRejected", collision);
+        }
+        // A provisioner that sees the driver in the CSINode expects the Node to have its topology labels.
+        if let Some(patch) = plan.node_patch {
+            nodes.patch(&self.node_name, &PatchParams::default(), &Patch::Merge(patch)).await?;
+        }
+        let mut current = csi_nodes.get_opt(&self.node_name).await?;
+        // Replacing a driver's entry takes two writes.
+        for _ in 0..2 {
+            let Some(next) = node_info::next_csi_node(&node, current.as_ref(), &plan.drivers) else { break };
+            current = Some(match current {
+                Some(_) => csi_nodes.update(&PostParams::default(), &next).await?,
+                None => csi_nodes.create(&PostParams::default(), &next).await?,
+            });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,165 @@
+//! The node-wide state of persistent CSI volumes, on disk so that it survives a restart.
+//!
+//! A volume has the directory `<root-dir>/plugins/kubernetes.io/csi/<driver>/<SHA-256 of its handle>` from before the
+//! first call to its driver until after the last. The directory holds the staging path and one file for each user.
+
+use crate::error::{Error, Result};
+use crate::volumes::make_closed;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use std::collections::HashSet;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const STAGING_PATH: &str = "globalmount";
+const USERS: &str = "users";
+/// Holds the volume's name in the Node's status, if it is attachable.
+const UNIQUE_NAME: &str = "unique-name";
+
+/// Identifies a volume to the node.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct VolumeId {
+    pub(crate) driver: String,
+    pub(crate) handle: String,
+}
+
+impl VolumeId {
+    pub(crate) fn unique_name(&self) -> String {
+        trireme_client::csi::unique_name(&self.driver, &self.handle)
+    }
+}
+
+/// The directory of all staged volumes. Its methods block.
+#[derive(Debug, Clone)]
+pub(crate) struct Staging {
+    root: PathBuf,
+    locked: Arc<Mutex<HashSet<VolumeId>>>,
+}
+
+/// Exclusive access to the directory of one volume.
+pub(crate) struct StagedVolume<'a> {
+    staging: &'a Staging,
+    id: &'a VolumeId,
+    dir: PathBuf,
+}
+
+impl Staging {
+    pub(super) fn open(root_dir: &Path) -> Result<Self> {
+        let root = root_dir.join("plugins/kubernetes.io/csi");
+        make_closed(&root)?;
+        Ok(Self { root, locked: Arc::default() })
+    }
+
+    /// The volume manager serializes operations by PersistentVolume, but after a reboot it no longer knows which one a
+    /// deleted Pod used, and two may have the same handle.
+    pub(crate) fn lock<'a>(&'a self, id: &'a VolumeId) -> Result<StagedVolume<'a>> {
+        if !self.locked.lock().insert(id.clone()) {
+            return Err(Error::Pod(format!("another operation on the volume {} is in progress", id.handle)));
+        }
+        let dir = self.root.join(&id.driver).join(format!("{:x}", Sha256::digest(&id.handle)));
+        Ok(StagedVolume { staging: self, id, dir })
+    }
+
+    /// The sorted names of the volumes that must not be detached from this node.
+    pub(super) fn attachable_volumes(&self) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        for driver in entries(&self.root)? {
+            for volume in entries(&driver)? {
+                let file = volume.join(UNIQUE_NAME);
+                names.extend(if_exists("read", &file, fs::read_to_string(&file))?.filter(|name| !name.is_empty()));
+            }
+        }
+        names.sort();
+        Ok(names)
+    }
+}
+
+impl StagedVolume<'_> {
+    pub(crate) fn staging_path(&self) -> PathBuf {
+        self.dir.join(STAGING_PATH)
+    }
+
+    pub(crate) fn add_user(&self, user: &str, is_attachable: bool) -> Result<()> {
+        make_closed(&self.staging_path())?;
+        make_closed(&self.dir.join(USERS))?;
+        let write = |file: PathBuf, text: &str| fs::write(&file, text).map_err(|error| Error::io("write", file, error));
+        write(self.dir.join(USERS).join(user), "")?;
+        let (file, name) = (self.dir.join(UNIQUE_NAME), self.id.unique_name());
+        // Rewriting it would let a concurrent report find it empty.
+        if is_attachable && !fs::read_to_string(&file).is_ok_and(|written| written == name) {
+            write(file, &name)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the volume may still be staged and has no user left.
+    pub(crate) fn remove_user(&self, user: &str) -> Result<bool> {
+        let file = self.dir.join(USERS).join(user);
+        if_exists("remove", &file, fs::remove_file(&file))?;
+        Ok(self.dir.exists() && entries(&self.dir.join(USERS))?.is_empty())
+    }
+
+    /// Removes the directory of an unstaged volume. Nothing is removed recursively, in case the data is still mounted.
+    pub(crate) fn remove(&self) -> Result<()> {
+        let remove_dir = |dir: PathBuf| if_exists("remove", &dir, fs::remove_dir(&dir)).map(drop);
+        remove_dir(self.staging_path())?;
+        remove_dir(self.dir.join(USERS))?;
+        let file = self.dir.join(UNIQUE_NAME);
+        if_exists("remove", &file, fs::remove_file(&file))?;
+        remove_dir(self.dir.clone())
+    }
+}
+
+impl Drop for StagedVolume<'_> {
+    fn drop(&mut self) {
+        self.staging.locked.lock().remove(self.id);
+    }
+}
+
+fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
+    let listed = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    Ok(if_exists("list", dir, listed)?.unwrap_or_default())
+}
+
+/// Drivers keep files of their own next to the volumes' directories.
+fn if_exists<T>(action: &'static str, path: &Path, outcome: io::Result<T>) -> Result<Option<T>> {
+    match outcome {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        Err(error) => Err(Error::io(action, path, error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_in_use_until_it_is_unstaged_and_its_data_is_never_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let staging = Staging::open(root.path()).unwrap();
+        let id = VolumeId { driver: "disk.example.com".into(), handle: "../projects/a".into() };
+        let volume = staging.lock(&id).unwrap();
+        assert!(staging.lock(&id).is_err());
+        volume.add_user("first", true).unwrap();
+        volume.add_user("second", true).unwrap();
+        assert!(!volume.remove_user("first").unwrap());
+        assert!(volume.remove_user("second").unwrap());
+
+        let data = volume.staging_path().join("data");
+        fs::write(&data, "precious").unwrap();
+        volume.remove().unwrap_err();
+        let reopened = Staging::open(root.path()).unwrap();
+        assert_eq!(reopened.attachable_volumes().unwrap(), ["kubernetes.io/csi/disk.example.com^../projects/a"]);
+
+        fs::remove_file(data).unwrap();
+        volume.remove().unwrap();
+        assert!(staging.attachable_volumes().unwrap().is_empty());
+        assert!(!volume.remove_user("second").unwrap());
+        drop(volume);
+        assert!(staging.lock(&id).is_ok());
+    }
+}

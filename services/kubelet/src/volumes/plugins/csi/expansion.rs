@@ -1,0 +1,150 @@
+//! When a node expands a volume, and what it reports in the claim's status. No I/O.
+//!
+//! The driver's resizer grows the PersistentVolume first, and then marks the claim `NodeResizePending`.
+
+use crate::csi::CallError;
+use crate::volumes::claim::BoundVolume;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use std::collections::BTreeMap;
+use tonic::Code;
+use trireme_client::storage::annotation;
+
+const STORAGE: &str = "storage";
+const PENDING: &str = "FileSystemResizePending";
+const ERROR: &str = "NodeResizeError";
+const NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// The claim waits for a node.
+    Requested,
+    /// Another node has completed the claim, but each node that has the volume mounted must expand it.
+    OnThisNode,
+}
+
+/// The size of the PersistentVolume in bytes.
+pub(super) fn size(bound: &BoundVolume) -> i64 {
+    bytes(bound.spec.capacity.as_ref())
+}
+
+/// The size in the claim's status, which follows once an expansion is complete.
+pub(super) fn reported_size(bound: &BoundVolume) -> i64 {
+    bytes(bound.claim.status.as_ref().and_then(|status| status.capacity.as_ref()))
+}
+
+fn bytes(resources: Option<&BTreeMap<String, Quantity>>) -> i64 {
+    let parsed = || trireme_machinery::quantity::Quantity::parse(&resources?.get(STORAGE)?.0).ok();
+    parsed().map_or(0, |quantity| quantity.value())
+}
+
+/// Whether [`need`] can be `Some` for any size.
+pub(super) fn may_be_due(bound: &BoundVolume) -> bool {
+    need(bound, 0).is_some()
+}
+
+/// `known_size` is the size at this node's last mount or expansion.
+pub(super) fn need(bound: &BoundVolume, known_size: i64) -> Option<Need> {
+    let status = bound.claim.status.as_ref()?;
+    let state = status.allocated_resource_statuses.as_ref().and_then(|states| states.get(STORAGE));
+    let is_requested = match state {
+        Some(state) => state == "NodeResizePending" || state == "NodeResizeInProgress",
+        // Older resizers set only the condition.
+        None => status.conditions.iter().flatten().any(|condition| condition.type_ == PENDING),
+    };
+    if is_requested {
+        return Some(Need::Requested);
+    }
+    let is_shared = bound.spec.access_modes.iter().flatten().any(|mode| mode == "ReadWriteMany");
+    let is_behind = known_size < size(bound) && size(bound) <= reported_size(bound);
+    (is_shared && is_behind && annotation(&bound.claim.metadata, NOT_REQUIRED).is_none()).then_some(Need::OnThisNode)
+}
+
+pub(super) fn started(claim: PersistentVolumeClaim) -> PersistentVolumeClaim {
+    with_state(claim, "NodeResizeInProgress")
+}
+
+pub(super) fn finished(mut claim: PersistentVolumeClaim, bound: &BoundVolume) -> PersistentVolumeClaim {
+    let status = claim.status.get_or_insert_default();
+    let size = bound.spec.capacity.as_ref().and_then(|capacity| capacity.get(STORAGE));
+    status.capacity.get_or_insert_default().extend(size.map(|size| (STORAGE.to_owned(), size.clone())));
+    status.allocated_resource_statuses.get_or_insert_default().remove(STORAGE);
+    let obsolete = [PENDING, ERROR, "Resizing", "ControllerResizeError"];
+    status.conditions.get_or_insert_default().retain(|condition| !obsolete.contains(&condition.type_.as_str()));
+    claim
+}
+
+/// An expansion that can never succeed is not tried again.
+pub(super) fn failed(mut claim: PersistentVolumeClaim, error: &CallError, now: Timestamp) -> PersistentVolumeClaim {
+    let conditions = claim.status.get_or_insert_default().conditions.get_or_insert_default();
+    let earlier = conditions.extract_if(.., |condition| condition.type_ == ERROR).last();
+    conditions.push(PersistentVolumeClaimCondition {
+        type_: ERROR.to_owned(),
+        status: "True".to_owned(),
+        message: Some(format!("failed to expand pvc with {error}")),
+        last_transition_time: earlier.and_then(|condition| condition.last_transition_time).or(Some(Time(now))),
+        ..PersistentVolumeClaimCondition::default()
+    });
+    match error.0.code() {
+        Code::InvalidArgument | Code::OutOfRange | Code::NotFound => with_state(claim, "NodeResizeInfeasible"),
+        _ => claim,
+    }
+}
+
+fn with_state(mut claim: PersistentVolumeClaim, state: &str) -> PersistentVolumeClaim {
+    let states = claim.status.get_or_insert_default().allocated_resource_statuses.get_or_insert_default();
+    states.insert(STORAGE.to_owned(), state.to_owned());
+    claim
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::volumes::Claimed;
+    use serde_json::{Value, from_value, json};
+    use tonic::Status;
+
+    const OLD_SIZE: i64 = 1 << 30;
+
+    fn grown(access_mode: &str, status: Value) -> BoundVolume {
+        BoundVolume {
+            claimed: Claimed { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
+            claim: from_value(json!({"status": status})).unwrap(),
+            spec: from_value(json!({"capacity": {"storage": "2Gi"}, "accessModes": [access_mode]})).unwrap(),
+            read_only: false,
+        }
+    }
+
+    fn in_state(state: &str) -> Value {
+        let conditions = json!([{"type": PENDING, "status": "True"}]);
+        json!({"capacity": {"storage": "1Gi"}, "allocatedResourceStatuses": {"storage": state}, "conditions": conditions})
+    }
+
+    #[test]
+    fn a_node_expands_only_after_the_controller_and_once() {
+        let need_of = |access_mode, status, size| need(&grown(access_mode, status), size);
+        assert_eq!(need_of("ReadWriteOnce", in_state("ControllerResizeInProgress"), OLD_SIZE), None);
+        assert_eq!(need_of("ReadWriteOnce", in_state("NodeResizePending"), OLD_SIZE), Some(Need::Requested));
+        assert_eq!(need_of("ReadWriteOnce", in_state("NodeResizeInProgress"), OLD_SIZE), Some(Need::Requested));
+
+        let bound = grown("ReadWriteOnce", in_state("NodeResizePending"));
+        let done = json!(finished(started(bound.claim.clone()), &bound).status);
+        assert_eq!(done, json!({"capacity": {"storage": "2Gi"}, "allocatedResourceStatuses": {}, "conditions": []}));
+        assert_eq!(need_of("ReadWriteOnce", done.clone(), OLD_SIZE), None);
+        assert_eq!(need_of("ReadWriteMany", done.clone(), OLD_SIZE), Some(Need::OnThisNode));
+        assert_eq!(need_of("ReadWriteMany", done, 2 * OLD_SIZE), None);
+    }
+
+    #[test]
+    fn only_an_infeasible_expansion_is_given_up() {
+        for (status, expected) in [(Status::out_of_range("no"), None), (Status::internal("no"), Some(Need::Requested))]
+        {
+            let mut bound = grown("ReadWriteOnce", in_state("NodeResizeInProgress"));
+            bound.claim = failed(bound.claim, &CallError(status), Timestamp::UNIX_EPOCH);
+            assert_eq!(need(&bound, OLD_SIZE), expected);
+            assert_eq!(json!(bound.claim.status)["conditions"][1]["type"], "NodeResizeError");
+        }
+    }
+}

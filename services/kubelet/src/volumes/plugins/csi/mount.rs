@@ -1,0 +1,208 @@
+//! The calls to a driver that set a volume up and release it. They run on the volume manager's blocking threads.
+
+use super::expansion::{self, Need};
+use super::record::{Record, target_path};
+use super::spec::{Features, Parameters, Spec};
+use crate::csi::{CallError, Capability, Csi, Driver};
+use crate::error::{Error, Result};
+use crate::pod::view;
+use crate::volumes::claim::BoundVolume;
+use crate::volumes::ownership::FsGroup;
+use crate::volumes::plugin::{Mounter, Sharing};
+use crate::volumes::volume::Mounted;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::jiff::Timestamp;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+use tracing::Instrument as _;
+use trireme_client::PostParams;
+use trireme_client::csi::is_attached;
+use trireme_proto::csi::v1 as pb;
+
+pub(super) struct Secrets {
+    pub(super) stage: Parameters,
+    pub(super) publish: Parameters,
+    pub(super) expand: Parameters,
+}
+
+pub(super) struct Mount {
+    pub(super) csi: Csi,
+    pub(super) driver: Arc<Driver>,
+    pub(super) pod: Pod,
+    pub(super) spec: Spec,
+    /// Set for a volume that is attached.
+    pub(super) publish_context: Option<Parameters>,
+    pub(super) publish_attributes: Parameters,
+    pub(super) secrets: Secrets,
+    pub(super) span: tracing::Span,
+}
+
+impl Mounter for Mount {
+    fn set_up(&self, dir: &Path, _: Sharing) -> Result<Mounted> {
+        Handle::current().block_on(self.run(dir).instrument(self.span.clone()))
+    }
+}
+
+impl Mount {
+    async fn run(&self, dir: &Path) -> Result<Mounted> {
+        let id = self.spec.id();
+        let staged = self.csi.staging.lock(&id)?;
+        let is_staged = self.spec.persistent.is_some() && self.driver.supports(Capability::StageUnstageVolume);
+        let staging_path = if is_staged { text(&staged.staging_path()) } else { String::new() };
+
+        let stored = Record::read(dir)?;
+        let mut record = stored.clone().unwrap_or_else(|| self.new_record());
+        if !record.is_mounted(dir) {
+            if stored.is_none() {
+                record.write(dir)?;
+            }
+            if self.spec.persistent.is_some() {
+                staged.add_user(&record.user(dir), self.publish_context.is_some())?;
+                self.prevent_detach().await?;
+            }
+            if is_staged {
+                self.stage(&staging_path).await?;
+            }
+            self.publish(dir, &staging_path).await?;
+        } else if self.spec.policy.requires_republish == Some(true) {
+            self.publish(dir, &staging_path).await?;
+        }
+        if !record.is_published && self.spec.manages_ownership(self.features()) {
+            FsGroup::of(&self.pod)?.map_or(Ok(()), |group| group.apply(&target_path(dir)))?;
+        }
+        record.is_published = true;
+        if let Some(bound) = &self.spec.persistent {
+            record.size = self.resize(bound, record.size, dir, &staging_path).await;
+        }
+        if stored.as_ref() != Some(&record) {
+            record.write(dir)?;
+        }
+        Ok(record.mounted(dir))
+    }
+
+    fn new_record(&self) -> Record {
+        let bound = self.spec.persistent.as_ref();
+        Record {
+            id: self.spec.id(),
+            pod_uid: view::uid(&self.pod).to_owned(),
+            claimed: bound.map(|bound| bound.claimed.clone()),
+            read_only: self.spec.is_read_only(),
+            is_block: self.spec.is_block(),
+            is_published: false,
+            size: bound.map_or(0, expansion::reported_size),
+        }
+    }
+
+    fn features(&self) -> Features {
+        Features {
+            single_node_multi_writer: self.driver.supports(Capability::SingleNodeMultiWriter),
+            volume_mount_group: self.driver.supports(Capability::VolumeMountGroup),
+        }
+    }
+
+    /// The controller withdraws a volume from `volumesAttached` only while it is not in `volumesInUse`. A Node that lists
+    /// it in both therefore keeps it attached.
+    async fn prevent_detach(&self) -> Result<()> {
+        if self.publish_context.is_none() {
+            return Ok(());
+        }
+        let node = self.csi.report_volumes().await?;
+        if is_attached(&node, &self.spec.id().unique_name()) {
+            return Ok(());
+        }
+        Err(Error::Pod("Volume not attached according to node status".into()))
+    }
+
+    async fn stage(&self, staging_path: &str) -> Result<(), CallError> {
+        let request = pb::NodeStageVolumeRequest {
+            volume_id: self.spec.source.volume_handle.clone(),
+            publish_context: self.publish_context.clone().unwrap_or_default(),
+            staging_target_path: staging_path.to_owned(),
+            volume_capability: Some(self.spec.capability(self.features())),
+            secrets: self.secrets.stage.clone(),
+            volume_context: self.spec.attributes(),
+        };
+        self.driver.stage(request).await
+    }
+
+    async fn publish(&self, dir: &Path, staging_path: &str) -> Result<(), CallError> {
+        let request = pb::NodePublishVolumeRequest {
+            volume_id: self.spec.source.volume_handle.clone(),
+            publish_context: self.publish_context.clone().unwrap_or_default(),
+            staging_target_path: staging_path.to_owned(),
+            target_path: text(&target_path(dir)),
+            volume_capability: Some(self.spec.capability(self.features())),
+            readonly: self.spec.is_read_only(),
+            secrets: self.secrets.publish.clone(),
+            volume_context: self.publish_attributes.clone(),
+        };
+        self.driver.publish(request).await
+    }
+
+    /// Expands the volume if that is due, and returns its size. After a failure the Pod keeps the volume as it is.
+    async fn resize(&self, bound: &BoundVolume, size: i64, dir: &Path, staging_path: &str) -> i64 {
+        let Some(need) = expansion::need(bound, size).filter(|_| !self.spec.is_read_only()) else { return size };
+        let request = pb::NodeExpandVolumeRequest {
+            volume_id: self.spec.source.volume_handle.clone(),
+            volume_path: text(&target_path(dir)),
+            capacity_range: Some(pb::CapacityRange { required_bytes: expansion::size(bound) }),
+            staging_target_path: staging_path.to_owned(),
+            volume_capability: Some(self.spec.capability(self.features())),
+            secrets: self.secrets.expand.clone(),
+        };
+        let outcome = match need {
+            Need::Requested => self.expand_and_report(bound, request).await,
+            Need::OnThisNode if !self.driver.supports(Capability::ExpandVolume) => return expansion::size(bound),
+            Need::OnThisNode => self.driver.expand(request).await.map_err(Error::from),
+        };
+        let (volume, node) = (&bound.claimed.volume, &self.csi.node_name);
+        if let Err(error) = outcome {
+            let message = format!("NodeExpandVolume.NodeExpandVolume failed for volume {volume:?} : {error}");
+            self.csi.events.pod(&self.pod, None, true, "VolumeResizeFailed", message);
+            return size;
+        }
+        let message = format!("MountVolume.NodeExpandVolume succeeded for volume {volume:?} {node}");
+        self.csi.events.pod(&self.pod, None, false, "FileSystemResizeSuccessful", message);
+        expansion::size(bound)
+    }
+
+    async fn expand_and_report(&self, bound: &BoundVolume, request: pb::NodeExpandVolumeRequest) -> Result<()> {
+        let claims = self.csi.client.namespaced::<PersistentVolumeClaim>(&bound.claimed.namespace);
+        let claim = claims.update_status(&PostParams::default(), &expansion::started(bound.claim.clone())).await?;
+        let outcome = self.driver.expand(request).await;
+        let claim = match &outcome {
+            Ok(()) => expansion::finished(claim, bound),
+            Err(error) => expansion::failed(claim, error, Timestamp::now()),
+        };
+        claims.update_status(&PostParams::default(), &claim).await?;
+        Ok(outcome?)
+    }
+}
+
+/// Unpublishes the volume of `dir`, and unstages it if no other user is left.
+pub(super) fn tear_down(csi: &Csi, dir: &Path) -> Result<()> {
+    let Some(record) = Record::read(dir)? else { return Ok(()) };
+    Handle::current().block_on(async {
+        let driver = csi.driver(&record.id.driver)?;
+        let staged = csi.staging.lock(&record.id)?;
+        let volume_id = record.id.handle.clone();
+        let target_path = text(&target_path(dir));
+        driver.unpublish(pb::NodeUnpublishVolumeRequest { volume_id: volume_id.clone(), target_path }).await?;
+        if record.claimed.is_some() && staged.remove_user(&record.user(dir))? {
+            if driver.supports(Capability::StageUnstageVolume) {
+                let staging_target_path = text(&staged.staging_path());
+                driver.unstage(pb::NodeUnstageVolumeRequest { volume_id, staging_target_path }).await?;
+            }
+            staged.remove()?;
+            if let Err(error) = csi.report_volumes().await {
+                tracing::info!(%error, "failed to report a released volume; retrying");
+            }
+        }
+        Record::remove(dir)
+    })
+}
+
+fn text(path: &Path) -> String {
+    path.to_string_lossy().into_owned()
+}

@@ -1,0 +1,232 @@
+//! A CSI volume from attachment to detachment, with a mock driver. The test plays the attacher and the resizer.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+};
+
+use anyhow::ensure;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use serde_json::json;
+use tokio::net::UnixListener;
+use tokio_stream::wrappers::UnixListenerStream;
+use tonic::{Request, Response, Status, transport::Server};
+use trireme_proto::{
+    csi::v1::{
+        self as pb,
+        node_server::{Node, NodeServer},
+        node_service_capability::{Rpc, rpc::Type},
+    },
+    pluginregistration::{
+        InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse,
+        registration_server::{Registration, RegistrationServer},
+    },
+};
+use trireme_testkit::{Cluster, Options, poll};
+
+use crate::support::{LONG, items};
+
+const VOLUME: &str = "---
+{apiVersion: v1, kind: Secret, metadata: {name: disk}, stringData: {password: hunter2}}
+---
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: disk}
+spec:
+  capacity: {storage: 1Gi}
+  accessModes: [ReadWriteOnce]
+  csi: {driver: disk.example.com, volumeHandle: vol-1, nodeStageSecretRef: {name: disk, namespace: default}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data}
+spec: {storageClassName: '', volumeName: disk, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+";
+
+const POD: &str = "
+apiVersion: v1
+kind: Pod
+metadata: {name: on-NODE}
+spec:
+  nodeName: NODE
+  securityContext: {runAsUser: 0}
+  containers: [{name: app, image: 'trireme.local/echo:1', volumeMounts: [{name: data, mountPath: /data}]}]
+  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
+";
+
+/// Serves one directory as the volume, and records the calls of all nodes.
+#[derive(Clone)]
+struct Driver {
+    node: u8,
+    data: PathBuf,
+    calls: Arc<Mutex<Vec<String>>>,
+}
+
+type Reply<T> = Result<Response<T>, Status>;
+
+impl Driver {
+    fn record<T: Default>(&self, call: String) -> Reply<T> {
+        self.calls.lock().unwrap().push(format!("{}: {call}", self.node));
+        Ok(Response::new(T::default()))
+    }
+
+    fn serve(self, state: &Path) -> anyhow::Result<()> {
+        let socket = state.join(format!("nodes/{}/kubelet/plugins_registry/disk.sock", self.node));
+        let connections = UnixListenerStream::new(UnixListener::bind(socket)?);
+        let server = Server::builder().add_service(RegistrationServer::new(self.clone()));
+        tokio::spawn(server.add_service(NodeServer::new(self)).serve_with_incoming(connections));
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl Registration for Driver {
+    async fn get_info(&self, _: Request<InfoRequest>) -> Reply<PluginInfo> {
+        let (name, supported_versions) = ("disk.example.com".to_owned(), vec!["1.0.0".to_owned()]);
+        Ok(Response::new(PluginInfo { r#type: "CSIPlugin".into(), name, supported_versions, endpoint: String::new() }))
+    }
+
+    async fn notify_registration_status(&self, _: Request<RegistrationStatus>) -> Reply<RegistrationStatusResponse> {
+        Ok(Response::new(RegistrationStatusResponse {}))
+    }
+}
+
+#[tonic::async_trait]
+impl Node for Driver {
+    async fn node_get_info(&self, _: Request<pb::NodeGetInfoRequest>) -> Reply<pb::NodeGetInfoResponse> {
+        Ok(Response::new(pb::NodeGetInfoResponse { node_id: format!("i-{}", self.node), ..Default::default() }))
+    }
+
+    async fn node_get_capabilities(
+        &self,
+        _: Request<pb::NodeGetCapabilitiesRequest>,
+    ) -> Reply<pb::NodeGetCapabilitiesResponse> {
+        let capability = |kind: Type| pb::NodeServiceCapability { rpc: Some(Rpc { r#type: kind.into() }) };
+        let capabilities = [Type::StageUnstageVolume, Type::ExpandVolume].map(capability).into();
+        Ok(Response::new(pb::NodeGetCapabilitiesResponse { capabilities }))
+    }
+
+    async fn node_stage_volume(
+        &self,
+        request: Request<pb::NodeStageVolumeRequest>,
+    ) -> Reply<pb::NodeStageVolumeResponse> {
+        let pb::NodeStageVolumeRequest { volume_id, publish_context, secrets, .. } = request.into_inner();
+        self.record(format!("stage {volume_id} {publish_context:?} {secrets:?}"))
+    }
+
+    async fn node_unstage_volume(
+        &self,
+        _: Request<pb::NodeUnstageVolumeRequest>,
+    ) -> Reply<pb::NodeUnstageVolumeResponse> {
+        self.record("unstage".into())
+    }
+
+    async fn node_publish_volume(
+        &self,
+        request: Request<pb::NodePublishVolumeRequest>,
+    ) -> Reply<pb::NodePublishVolumeResponse> {
+        let target = request.into_inner().target_path;
+        fs::create_dir(&target)?;
+        mount(Some(&self.data), target.as_str(), None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+        self.record("publish".into())
+    }
+
+    async fn node_unpublish_volume(
+        &self,
+        request: Request<pb::NodeUnpublishVolumeRequest>,
+    ) -> Reply<pb::NodeUnpublishVolumeResponse> {
+        umount2(request.into_inner().target_path.as_str(), MntFlags::empty()).unwrap();
+        self.record("unpublish".into())
+    }
+
+    async fn node_expand_volume(
+        &self,
+        request: Request<pb::NodeExpandVolumeRequest>,
+    ) -> Reply<pb::NodeExpandVolumeResponse> {
+        self.record(format!("expand {}", request.into_inner().capacity_range.unwrap().required_bytes))
+    }
+}
+
+/// Waits until the only VolumeAttachment is for this node, and sets its status.
+fn attach(cluster: &Cluster, node: &str, status: serde_json::Value) -> anyhow::Result<()> {
+    let name = poll::until("the VolumeAttachment", LONG, || {
+        let all = items(cluster, "get volumeattachments -o json")?;
+        ensure!(all.len() == 1 && all[0]["spec"]["nodeName"] == node, "{all:?}");
+        Ok(all[0]["metadata"]["name"].as_str().unwrap().to_owned())
+    })?;
+    let patch = json!({"status": status});
+    cluster
+        .kubectl(&format!("patch volumeattachment {name} --subresource=status --type=merge -p {patch}"))?
+        .ok()
+        .map(drop)
+}
+
+fn explains(cluster: &Cluster, pod: &str, cause: &str) -> anyhow::Result<()> {
+    poll::until(cause, LONG, || {
+        let mut why = std::process::Command::new(trireme_testkit::program()?);
+        let output = why.args(["why", pod, "--kubeconfig"]).arg(cluster.kubeconfig()).output()?;
+        let text = String::from_utf8(output.stdout)?;
+        ensure!(text.contains(cause), "{text}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
+    let (data, calls) = (tempfile::tempdir()?, Arc::<Mutex<Vec<String>>>::default());
+    let runtime = tokio::runtime::Runtime::new()?;
+    let cluster = Cluster::up(Options::new("--nodes 2"))?;
+    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    for node in [1, 2] {
+        let _context = runtime.enter();
+        Driver { node, data: data.path().to_owned(), calls: calls.clone() }.serve(&cluster.state())?;
+        kubectl(&format!("wait csinode/node-{node} --for=create --timeout=60s"))?;
+        kubectl(&format!(
+            "wait csinode/node-{node} --for=jsonpath={{.spec.drivers[0].nodeID}}=i-{node} --timeout=60s"
+        ))?;
+    }
+    cluster.apply(VOLUME)?;
+    cluster.apply(&POD.replace("NODE", "node-1"))?;
+    attach(&cluster, "node-1", json!({"attached": false, "attachError": {"message": "QuotaExceeded"}}))?;
+    explains(&cluster, "pod/on-node-1", "QuotaExceeded")?;
+    attach(&cluster, "node-1", json!({"attached": true, "attachError": null, "attachmentMetadata": {"lun": "1"}}))?;
+    kubectl("wait pod/on-node-1 --for=condition=Ready --timeout=90s")?;
+    kubectl("exec on-node-1 -- /echo write /data/rows 42")?;
+    let in_use = kubectl("get node node-1 -o jsonpath={.status.volumesInUse}")?;
+    assert_eq!(in_use, r#"["kubernetes.io/csi/disk.example.com^vol-1"]"#);
+
+    cluster.apply(&POD.replace("NODE", "node-2"))?;
+    explains(&cluster, "pod/on-node-2", "Volume is already used by pod(s) on-node-1")?;
+
+    // The kubelet misses the deletion, and has only its directories to go by.
+    cluster.kill("kubelet-1")?;
+    kubectl("delete pod on-node-1 --force --grace-period=0")?;
+    poll::until("the volume stays attached", LONG, || {
+        ensure!(kubectl("get events")?.contains("already exclusively attached"));
+        Ok(())
+    })?;
+    let size = json!({"spec": {"capacity": {"storage": "2Gi"}}});
+    kubectl(&format!("patch pv disk -p {size}"))?;
+    let pending = json!({"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}});
+    kubectl(&format!("patch pvc data --subresource=status -p {pending}"))?;
+    // It has read the claim before, and would notice the expansion only at its next refresh.
+    cluster.kill("kubelet-2")?;
+    cluster.start()?;
+
+    attach(&cluster, "node-2", json!({"attached": true, "attachmentMetadata": {"lun": "2"}}))?;
+    kubectl("wait pod/on-node-2 --for=condition=Ready --timeout=90s")?;
+    assert_eq!(kubectl("exec on-node-2 -- /echo cat /data/rows")?, "42");
+    assert_eq!(kubectl("get pvc data -o jsonpath={.status.capacity.storage}")?, "2Gi");
+    kubectl("delete pod on-node-2 --timeout=60s")?;
+    poll::until("the detachment", LONG, || {
+        ensure!(items(&cluster, "get volumeattachments -o json")?.is_empty());
+        Ok(())
+    })?;
+
+    let stage = |node| format!(r#"{node}: stage vol-1 {{"lun": "{node}"}} {{"password": "hunter2"}}"#);
+    let first = [&stage(1), "1: publish", "1: unpublish", "1: unstage"];
+    let second = [&stage(2), "2: publish", "2: expand 2147483648", "2: unpublish", "2: unstage"];
+    assert_eq!(*calls.lock().unwrap(), [&first[..], &second[..]].concat());
+    Ok(())
+}
