@@ -49,6 +49,16 @@ impl Choice {
     }
 }
 
+/// Two clusters would corrupt each other's rows, and a copied state directory cannot be told from a moved one.
+pub(super) fn confirm_after_relocation(state: &State, choice: Option<&Choice>) -> anyhow::Result<()> {
+    ensure!(
+        choice.is_some() || !Files::of(state).url.exists(),
+        "the state directory was moved or copied, and it uses a PostgreSQL database, which two clusters must not share; \
+         pass --database-url again: the same URL after a move, and another one or `{SQLITE}` for a copy"
+    );
+    Ok(())
+}
+
 /// The flags that give a service its database.
 pub(super) fn flags(state: &State, service: &str) -> anyhow::Result<Vec<String>> {
     let Files { url, password, .. } = Files::of(state);
@@ -99,7 +109,10 @@ mod tests {
         assert_eq!(fs::read_to_string(file).unwrap(), "p@ss");
 
         assert_eq!(choose("postgres://me@db/history"), ["--database-url=postgres://me@db/history"]);
+        confirm_after_relocation(&state, None).unwrap_err();
+        confirm_after_relocation(&state, Some(&Choice::Sqlite)).unwrap();
         assert_eq!(choose("sqlite"), default);
+        confirm_after_relocation(&state, None).unwrap();
         assert!(Choice::parse("mysql://db").is_err());
     }
 }

@@ -1,8 +1,7 @@
-//! `trireme up`: starts what is not running yet, waits until it serves, and says what runs where.
+//! `trireme up`: starts the processes that are not running, waits until they are ready, and prints a summary.
 //!
-//! Order: checks that can refuse, then names, ports and certificates (all kept from the last time), then the user's flags,
-//! then the kernel's bridge and namespaces, then every process at once, since each waits for what it needs by itself; then
-//! waiting, image import, and the examples.
+//! It runs the preflight checks, assigns names, ports and certificates, and creates the bridge and namespaces. It then starts
+//! all processes at once, since each waits for its own dependencies. Last it imports images and applies the examples.
 
 mod aggregated_api;
 mod cloud_controller;
@@ -17,6 +16,7 @@ mod place;
 mod ports;
 mod preflight;
 mod relocate;
+mod remembered;
 mod screen;
 mod services;
 mod store_identity;
@@ -84,7 +84,10 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     let _lock = lock::take(state.root())?;
     let screen = Screen::new();
     screen.progress(&format!("Starting the cluster in {}", state.root().display()));
-    relocate::adopt(&state, &screen)?;
+    if let Some(warning) = remembered::check(&state, options)? {
+        screen.progress(&warning);
+    }
+    relocate::adopt(&state, database.as_ref(), &screen)?;
     // Networks and the host's own are shared out one after another, until what takes them shows.
     let machine = on_node.then(|| lock::take(Path::new(RUN))).transpose()?;
     let mut instance = instance(&state, options, on_node, Path::new(place::HOLDER))?;
@@ -115,6 +118,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     crate::pki::admin(&pki, &server)?.write(&state.kubeconfig())?;
     let processes = processes(&plan, &parts, options)?;
     preflight::flags(&processes, &plan.programs, options)?;
+    remembered::save(&state, options)?;
     prepare_host(&state, &instance, &screen)?;
 
     let all: Vec<&Process> = processes.iter().collect();
@@ -284,7 +288,7 @@ fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyh
             processes.push(node.kubelet(has_cloud_controller)?);
         }
         if has(Part::Proxy) {
-            processes.push(node.proxy()?);
+            processes.push(node.proxy(options.proxy_mode)?);
         }
         if has(Part::LocalPath) {
             processes.push(node.local_path(!options.no_default_storage_class)?);

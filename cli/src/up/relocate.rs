@@ -11,7 +11,7 @@ use nix::{
     sched::{CloneFlags, unshare},
 };
 
-use super::{TIMEOUT, node::Node, ports, screen::Screen, services::Plan, store_identity::StoreIdentity};
+use super::{TIMEOUT, database, node::Node, ports, screen::Screen, services::Plan, store_identity::StoreIdentity};
 use crate::{
     cri, down,
     process::{self, Process},
@@ -25,7 +25,7 @@ const SHARED: [&str; 3] = ["/run/netns", "/run/containerd", "/var/lib/cni"];
 const NO_NETWORK: &str = r#"{"cniVersion": "0.3.1", "name": "none", "plugins": [{"type": "loopback"}]}"#;
 
 /// Prepares the directory for use at its current path. Must run before `instance.json` gets the new ID.
-pub(super) fn adopt(state: &State, screen: &Screen) -> anyhow::Result<()> {
+pub(super) fn adopt(state: &State, database: Option<&database::Choice>, screen: &Screen) -> anyhow::Result<()> {
     let known = state.instance()?;
     if let Some(known) = &known
         && !state.ports()?.is_empty()
@@ -42,6 +42,7 @@ pub(super) fn adopt(state: &State, screen: &Screen) -> anyhow::Result<()> {
         shell::quoted(state.root())
     );
     if known.is_some() {
+        database::confirm_after_relocation(state, database)?;
         screen.say("The state directory was moved or copied; adopting it.")?;
         down::stop(state)?;
         ports::release(state)?;
