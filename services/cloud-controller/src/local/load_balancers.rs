@@ -31,6 +31,11 @@ pub(super) struct LocalLoadBalancers {
 #[async_trait::async_trait]
 impl LoadBalancers for LocalLoadBalancers {
     async fn ensure(&self, service: &Service, nodes: &[Arc<Node>]) -> anyhow::Result<LoadBalancer> {
+        // The Service keeps its address, so that it gets the same one when it has been corrected.
+        if let Err(rejected) = check_supported(service) {
+            self.stop_traffic(service).await?;
+            return Err(rejected.into());
+        }
         let result = self.create(service, nodes).await;
         if result.as_ref().is_err_and(anyhow::Error::is::<Rejected>) {
             self.ensure_deleted(service).await?;
@@ -44,10 +49,8 @@ impl LoadBalancers for LocalLoadBalancers {
     }
 
     async fn ensure_deleted(&self, service: &Service) -> anyhow::Result<()> {
-        let uid = service.uid().to_owned();
-        self.publisher.send(publisher::Withdraw::Service(uid.clone())).await?;
-        self.router.send(router::Change::Remove { uid: uid.clone() }).await??;
-        self.allocator.send(addresses::Release { uid }).await?
+        self.stop_traffic(service).await?;
+        self.allocator.send(addresses::Release { uid: service.uid().to_owned() }).await?
     }
 
     async fn retain(&self, services: &[Arc<Service>]) -> anyhow::Result<bool> {
@@ -60,8 +63,13 @@ impl LoadBalancers for LocalLoadBalancers {
 }
 
 impl LocalLoadBalancers {
+    async fn stop_traffic(&self, service: &Service) -> anyhow::Result<()> {
+        let uid = service.uid().to_owned();
+        self.publisher.send(publisher::Withdraw::Service(uid.clone())).await?;
+        self.router.send(router::Change::Remove { uid }).await?
+    }
+
     async fn create(&self, service: &Service, nodes: &[Arc<Node>]) -> anyhow::Result<LoadBalancer> {
-        check_supported(service)?;
         let allocation = self.allocator.send(addresses::Allocate(service.clone())).await??;
         let (address, backends) = (allocation.address, self.backends(service, nodes)?);
         self.router.send(router::Change::Set { uid: service.uid().to_owned(), address, backends }).await??;
