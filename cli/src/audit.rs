@@ -13,6 +13,25 @@ use crate::why::{self, Output};
 const HEADER: [&str; 7] = ["TIME", "USER", "VERB", "NAMESPACE", "OBJECT", "CODE", "TRACE"];
 /// A longer cell does not widen its column for the other rows.
 const MAX_WIDTH: usize = 70;
+/// After `pods/`, these are far more likely to mean the subresource than a Pod's name.
+const POD_STREAMS: [&str; 4] = ["exec", "attach", "portforward", "log"];
+
+/// The verbs of resource requests, and then those that only other paths have.
+const VERBS: [&str; 13] = [
+    "get",
+    "list",
+    "watch",
+    "create",
+    "update",
+    "patch",
+    "delete",
+    "deletecollection",
+    "proxy",
+    "post",
+    "put",
+    "head",
+    "options",
+];
 
 /// Which requests to list.
 #[derive(clap::Args, Debug)]
@@ -23,7 +42,7 @@ pub(crate) struct Options {
     #[arg(long = "user", value_name = "NAME")]
     username: Option<String>,
     /// Only requests with this verb, such as `delete`.
-    #[arg(long)]
+    #[arg(long, ignore_case = true, value_parser = VERBS)]
     verb: Option<String>,
     /// Only requests for this resource or object, as `KIND` or `KIND/NAME`.
     #[arg(long, value_name = "KIND[/NAME]")]
@@ -75,6 +94,8 @@ async fn read(options: &Options) -> anyhow::Result<AuditLog> {
     let object = options.resource.as_deref().unwrap_or_default();
     let (kind, name) = object.split_once('/').unwrap_or((object, ""));
     let resource = if kind.is_empty() { String::new() } else { client::recorded_name(&resources, kind)? };
+    let is_subresource = name.contains('/') || resource == "pods" && POD_STREAMS.contains(&name);
+    ensure!(!is_subresource, "subresources cannot be selected; `--resource {kind}` lists their requests too");
     let time = |time: Option<Timestamp>| time.map(|time| time.to_string()).unwrap_or_default();
     let query = [
         ("user", options.username.as_deref().unwrap_or_default()),

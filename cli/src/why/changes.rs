@@ -2,9 +2,10 @@
 
 use futures::future::join_all;
 use trireme_diagnosis::{
-    Answer, Change, Component, Facts, Outcome, Subject, cite_change, note_missing_history, related_objects,
+    Answer, Change, Component, Facts, Outcome, Subject, cite_change, note_incomplete_history, note_missing_history,
+    related_objects,
 };
-use trireme_recorder::model::Action;
+use trireme_recorder::model::{Action, History};
 
 use crate::access::{Api, Resources};
 use crate::history::client::{self, Target};
@@ -18,23 +19,41 @@ pub(super) async fn cite(api: &Api, resources: &Resources, facts: &Facts, answer
         return answer;
     }
     let objects = related_objects(facts, &answer);
-    let mut changes = Vec::new();
-    for result in join_all(objects.iter().map(|object| changes_of(api, resources, object))).await {
+    let histories = join_all(objects.iter().map(|object| history_of(api, resources, object))).await;
+    let (mut changes, mut is_complete) = (Vec::new(), true);
+    for (object, result) in objects.iter().zip(histories) {
         match result {
-            Ok(found) => changes.extend(found),
+            Ok(history) => {
+                is_complete &= is_complete_since_last_change(&history);
+                changes.extend(attributed(object, history));
+            }
             // The caller may not read that object.
             Err(Outcome::Refused(status)) if status.code < 500 => {}
             Err(failure) => return note_missing_history(answer, &failure),
         }
     }
-    cite_change(answer, &changes, facts.now)
+    let evidence = answer.evidence.len();
+    let answer = cite_change(answer, &changes, facts.now);
+    let is_cited = answer.evidence.len() > evidence;
+    if is_cited && !is_complete { note_incomplete_history(answer) } else { answer }
 }
 
-async fn changes_of(api: &Api, resources: &Resources, object: &Subject) -> Result<Vec<Change>, Outcome> {
-    let Some(resource) = resources.called(&object.kind) else { return Ok(Vec::new()) };
+async fn history_of(api: &Api, resources: &Resources, object: &Subject) -> Result<History, Outcome> {
+    let Some(resource) = resources.called(&object.kind) else { return Ok(History::default()) };
     let namespace = if resource.namespaced { object.namespace.as_str() } else { "" };
     let target = Target { resource: resource.name(), namespace, name: &object.name };
-    let history = client::history(api, &target, &[("skipStatus", "true"), ("limit", LIMIT)]).await?;
+    client::history(api, &target, &[("skipStatus", "true"), ("limit", LIMIT)]).await
+}
+
+/// Whether no change can have followed the last one with a known user.
+fn is_complete_since_last_change(history: &History) -> bool {
+    let last =
+        history.changes.iter().rfind(|change| change.action != Action::Observed).map(|change| change.origin.time);
+    let has_gap = history.gaps.iter().any(|gap| last.is_some_and(|last| gap.to > last));
+    history.recorded_until.is_none() && !has_gap
+}
+
+fn attributed(object: &Subject, history: History) -> Vec<Change> {
     let attributed = history
         .changes
         .into_iter()
@@ -46,5 +65,39 @@ async fn changes_of(api: &Api, resources: &Resources, object: &Subject) -> Resul
         summary: summary(&change),
         user: change.origin.user,
     });
-    Ok(changes.collect())
+    changes.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use trireme_recorder::model::{self, Gap};
+
+    use super::*;
+
+    #[test]
+    fn a_later_gap_or_a_lagging_recorder_may_hide_the_cause() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let change = model::Change {
+            action: Action::Updated,
+            revision: 1,
+            uid: String::new(),
+            origin: model::Origin { time: at(10), ..model::Origin::default() },
+            status_only: false,
+            fields: Vec::new(),
+            diff: String::new(),
+        };
+        let is_complete = |gap_end, recorded_until| {
+            let gaps = vec![Gap { from: None, to: at(gap_end), reason: String::new() }];
+            is_complete_since_last_change(&History {
+                changes: vec![change.clone()],
+                gaps,
+                recorded_until,
+                ..History::default()
+            })
+        };
+        assert!(is_complete(5, None));
+        assert!(!is_complete(15, None));
+        assert!(!is_complete(5, Some(at(12))));
+    }
 }

@@ -24,3 +24,10 @@ pub fn note_missing_history(answer: Answer, failure: &Outcome) -> Answer {
     let text = format!("recent changes were not checked, because the recorder is unavailable: {failure}");
     answer.evidence(Source::Audit, format!("GET /apis/{GROUP}/v1"), text)
 }
+
+/// Warns that the change which caused a fault may be one that the recorder has missed or cannot attribute.
+#[must_use]
+pub fn note_incomplete_history(answer: Answer) -> Answer {
+    let text = "the recorded history is incomplete for this period, so another change may be the cause";
+    answer.evidence(Source::Audit, format!("GET /apis/{GROUP}/v1"), text)
+}

@@ -154,7 +154,8 @@ impl Db {
             .push_some("AND namespace = ?", text(&filter.namespace))
             .push_some("AND name = ?", text(&filter.name))
             .push("ORDER BY time_us DESC LIMIT ?", filter.limit as i64 + 1);
-        let rows = statement.fetch_all(self.0.pool()).await?;
+        // Only the time is indexed, to keep inserts cheap, so a rare filter reads the whole period.
+        let rows = bounded(async { Ok(statement.fetch_all(self.0.pool()).await?) }).await?;
         let records = rows.iter().take(filter.limit).rev().map(|row| audit_record(row, jaeger));
         Ok((records.collect::<sqlx::Result<_>>()?, rows.len() > filter.limit))
     }
