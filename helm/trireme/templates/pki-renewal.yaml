@@ -1,6 +1,6 @@
 {{ include "trireme.pkiAccount" (list . "pki-renewal" dict) }}
 ---
-# Certificates last a year. This renews those that expire within 30 days, and the services reload them.
+# Certificates last a year. This renews those that expire within 30 days. Client certificates take effect after a restart.
 apiVersion: batch/v1
 kind: CronJob
 metadata:

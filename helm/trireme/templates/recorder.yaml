@@ -5,6 +5,9 @@ kind: Deployment
 metadata:
   {{- include "trireme.metadata" $component | nindent 2 }}
 spec:
+  # Two Pods would overwrite each other's address in the hosted cluster's EndpointSlice.
+  strategy:
+    type: Recreate
   selector:
     matchLabels:
       {{- include "trireme.selectorLabels" $component | nindent 6 }}

@@ -18,6 +18,10 @@
 {{- fail "the recorder and a cloud provider need a database: set postgres.enabled or postgres.external.url" }}
 {{- end }}
 
+{{- if eq .Values.network.podCIDR .Values.network.serviceCIDR }}
+{{- fail "network.podCIDR and network.serviceCIDR must not overlap" }}
+{{- end }}
+
 {{- with .Values.controllers.autoscaling }}
 {{- if gt (int .minReplicas) (int .maxReplicas) }}
 {{- fail "controllers.autoscaling.minReplicas exceeds maxReplicas" }}
