@@ -1,12 +1,13 @@
-//! The container runtime, over CRI v1 on a unix socket.
+//! The container runtime, over CRI v1 on a Unix socket.
 //!
-//! [`Cri`] is the client: each call has its own time limit, and what starts or stops something opens a span
-//! (`cri.RunPodSandbox`, …) that is a child of the sync that asked for it. [`state`] reads back what the runtime has,
-//! [`names`] are the labels by which a kubelet recognises its own.
+//! [`Cri`] is the client. Each call has a timeout, and calls that change something open a child span of the sync
+//! (`cri.RunPodSandbox`, …). [`state`] reads a Pod's state, and [`names`] has the labels that identify its containers.
 
 pub mod names;
 pub mod state;
 mod transport;
+
+pub(crate) use transport::carry;
 
 use crate::error::{Error, Result};
 use std::future::Future;
@@ -19,9 +20,9 @@ use trireme_proto::runtime::v1 as pb;
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::{CONTAINER, IMAGE, RPC_METHOD};
 
-/// How long a call may take that waits for nothing but the runtime (upstream's `runtimeRequestTimeout`).
+/// The default timeout of a call (upstream's `runtimeRequestTimeout`).
 const CALL: Duration = Duration::from_secs(120);
-/// A pull may take long on a slow line; it is called off when its Pod is.
+/// The timeout of a pull, which may be slow. Deleting the Pod cancels it.
 const PULL: Duration = Duration::from_secs(3600);
 
 /// The runtime behind a socket. Cheap to clone; reconnects by itself when the runtime comes back.
@@ -31,7 +32,7 @@ pub struct Cri {
     identity: Arc<Identity>,
 }
 
-/// What the runtime says of itself.
+/// The name and version of a runtime.
 #[derive(Debug, Clone)]
 pub struct Identity {
     /// Such as `containerd`: the scheme of container ids.
@@ -45,8 +46,7 @@ impl Identity {
         Self { name: answer.runtime_name, version: answer.runtime_version }
     }
 
-    /// It may have a stream of container events. containerd has one since 1.7, and logs an error for each one who asks
-    /// before that.
+    /// Whether it may have an event stream. containerd before 1.7 has none, and logs an error for each request.
     pub fn may_tell_events(&self) -> bool {
         let mut numbers = self.version.trim_start_matches('v').split('.').map(|part| part.parse::<u32>().ok());
         match (self.name.as_str(), numbers.next().flatten(), numbers.next().flatten()) {
@@ -57,14 +57,13 @@ impl Identity {
 }
 
 impl Cri {
-    /// Connects as [`Cri::connect`] does, and waits so long for a runtime that is only just starting. One that answers
-    /// without CRI v1 is refused at once.
+    /// Like [`Cri::connect`], but waits for a runtime that is still starting. One without CRI v1 is rejected at once.
     pub async fn wait_for(endpoint: &str, patience: Duration) -> Result<Self> {
         let deadline = tokio::time::Instant::now() + patience;
         loop {
             match Self::connect(endpoint).await {
                 Err(Error::Runtime { answers: false, reason, .. }) if tokio::time::Instant::now() < deadline => {
-                    tracing::debug!(endpoint, reason, "the runtime is not there yet");
+                    tracing::debug!(endpoint, reason, "waiting for the container runtime");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
                 outcome => return outcome,
@@ -72,7 +71,7 @@ impl Cri {
         }
     }
 
-    /// Connects and makes sure that CRI v1 is spoken there.
+    /// Connects, and checks that the runtime serves CRI v1.
     pub async fn connect(endpoint: &str) -> Result<Self> {
         let services = Services::new(endpoint)?;
         let refuse = |reason: String| Error::Runtime { endpoint: endpoint.to_owned(), reason, answers: false };
@@ -92,7 +91,7 @@ impl Cri {
         Ok(Self { services, identity: Arc::new(Identity::of(answer)) })
     }
 
-    /// A runtime that was there once, and is not now.
+    /// A client whose runtime is unavailable.
     #[cfg(test)]
     pub(crate) fn absent() -> Self {
         let services = Services::new("unix:///run/no-runtime-is-here.sock").expect("a socket's path");
@@ -121,12 +120,12 @@ impl Cri {
         };
         if let Err(status) = &answer {
             metrics::counter!("kubelet_runtime_operations_errors_total", "operation_type" => call).increment(1);
-            tracing::debug!(call, code = ?status.code(), message = status.message(), "the runtime refused");
+            tracing::debug!(call, code = ?status.code(), message = status.message(), "CRI call failed");
         }
         answer.map_err(|status| Error::Cri { call, status: Box::new(status) })
     }
 
-    /// As [`Cri::call`], in a span of its own: for what changes something.
+    /// Like [`Cri::call`], in a span of its own. For calls that change something.
     async fn traced<T, F>(&self, call: &'static str, limit: Duration, span: tracing::Span, future: F) -> Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -148,13 +147,13 @@ impl Cri {
         self.call("Status", Duration::from_secs(10), async { self.services.runtime().status(request).await }).await
     }
 
-    /// The runtime's cgroup driver, if it can tell (containerd 2, CRI-O 1.28).
+    /// The runtime's cgroup driver, if it reports one (containerd 2, CRI-O 1.28).
     pub async fn cgroup_driver(&self) -> Option<pb::CgroupDriver> {
         let answer = self.services.runtime().runtime_config(pb::RuntimeConfigRequest {}).await.ok()?.into_inner();
         Some(answer.linux?.cgroup_driver())
     }
 
-    /// Starts a sandbox and gives its id.
+    /// Starts a sandbox and returns its ID.
     pub async fn run_pod_sandbox(&self, config: pb::PodSandboxConfig, handler: &str) -> Result<String> {
         let request = pb::RunPodSandboxRequest { config: Some(config), runtime_handler: handler.to_owned() };
         let span = transport::span("cri.RunPodSandbox");
@@ -220,7 +219,7 @@ impl Cri {
         }
     }
 
-    /// Creates a container in a sandbox and gives its id.
+    /// Creates a container in a sandbox and returns its ID.
     pub async fn create_container(
         &self,
         sandbox: &str,
@@ -239,7 +238,7 @@ impl Cri {
         Ok(self.traced("CreateContainer", CALL, span, call).await?.container_id)
     }
 
-    /// Starts what was created.
+    /// Starts a created container.
     pub async fn start_container(&self, id: &str) -> Result<()> {
         let request = pb::StartContainerRequest { container_id: id.to_owned() };
         let span = transport::span("cri.StartContainer");
@@ -275,45 +274,45 @@ impl Cri {
         self.call("RemoveContainer", CALL, call).await.map(|_| ())
     }
 
-    /// Makes the runtime open a container's log file anew, after it was moved away.
+    /// Makes the runtime reopen a container's log file after rotation.
     pub async fn reopen_container_log(&self, id: &str) -> Result<()> {
         let request = pb::ReopenContainerLogRequest { container_id: id.to_owned() };
         let call = async { self.services.runtime().reopen_container_log(request).await };
         self.call("ReopenContainerLog", CALL, call).await.map(|_| ())
     }
 
-    /// Runs a command to its end and gives what it wrote; a timeout of zero means none.
+    /// Runs a command to completion and returns its output. A timeout of zero means none.
     pub async fn exec_sync(&self, id: &str, cmd: &[String], timeout: Duration) -> Result<pb::ExecSyncResponse> {
         let request = pb::ExecSyncRequest {
             container_id: id.to_owned(),
             cmd: cmd.to_vec(),
             timeout: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
         };
-        // As the runtime takes it, none is no limit; whoever waits is called off with their Pod.
+        // Without a timeout, the call is cancelled when the Pod is deleted.
         let limit = if timeout.is_zero() { Duration::MAX } else { timeout + Duration::from_secs(2) };
         let call = async { self.services.runtime().exec_sync(request).await };
         self.call("ExecSync", limit, call).await
     }
 
-    /// Where the runtime serves the streams of a command.
+    /// The streaming URL for a command.
     pub async fn exec(&self, request: pb::ExecRequest) -> Result<String> {
         let call = async { self.services.runtime().exec(request).await };
         Ok(self.call("Exec", CALL, call).await?.url)
     }
 
-    /// Where the runtime serves the streams of a running container.
+    /// The streaming URL for a running container.
     pub async fn attach(&self, request: pb::AttachRequest) -> Result<String> {
         let call = async { self.services.runtime().attach(request).await };
         Ok(self.call("Attach", CALL, call).await?.url)
     }
 
-    /// Where the runtime serves connections into a sandbox.
+    /// The streaming URL for connections into a sandbox.
     pub async fn port_forward(&self, request: pb::PortForwardRequest) -> Result<String> {
         let call = async { self.services.runtime().port_forward(request).await };
         Ok(self.call("PortForward", CALL, call).await?.url)
     }
 
-    /// What the containers use.
+    /// The resource usage of all containers.
     pub async fn list_container_stats(&self) -> Result<Vec<pb::ContainerStats>> {
         let request = pb::ListContainerStatsRequest { filter: None };
         let call = async { self.services.runtime().list_container_stats(request).await };
@@ -340,7 +339,7 @@ impl Cri {
         Ok(self.call("ListImages", CALL, call).await?.images)
     }
 
-    /// Fetches an image and gives its reference.
+    /// Pulls an image and returns its reference.
     pub async fn pull_image(
         &self,
         image: &str,
@@ -353,6 +352,21 @@ impl Cri {
         let request = pb::PullImageRequest { image: Some(spec), auth, sandbox_config: Some(sandbox_config) };
         let call = async { self.services.images().pull_image(transport::carry(request)).await };
         Ok(self.traced("PullImage", PULL, span, call).await?.image_ref)
+    }
+
+    /// Removes an image with all its tags.
+    pub(crate) async fn remove_image(&self, id: &str) -> Result<()> {
+        let spec = pb::ImageSpec { image: id.to_owned(), ..Default::default() };
+        let call = async { self.services.images().remove_image(pb::RemoveImageRequest { image: Some(spec) }).await };
+        self.call("RemoveImage", CALL, call).await.map(drop)
+    }
+
+    /// The name of the sandbox image, if the runtime's verbose status has it, as containerd's does.
+    pub(crate) async fn sandbox_image(&self) -> Result<Option<String>> {
+        let call = async { self.services.runtime().status(pb::StatusRequest { verbose: true }).await };
+        let info = self.call("Status", CALL, call).await?.info;
+        let config = info.get("config").and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        Ok(config.and_then(|config| config["sandboxImage"].as_str().filter(|name| !name.is_empty()).map(str::to_owned)))
     }
 
     /// The file systems that hold images.
@@ -373,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_containerd_tells_no_events() {
+    fn old_containerd_has_no_events() {
         let may = |name: &str, version: &str| Identity { name: name.into(), version: version.into() }.may_tell_events();
         assert!(!may("containerd", "1.6.20~ds1") && !may("containerd", "v1.6.36") && !may("containerd", "1.5.0"));
         assert!(may("containerd", "v1.7.0") && may("containerd", "1.7.27") && may("containerd", "2.0.0"));

@@ -55,7 +55,7 @@ pub fn container_labels(pod: &Pod, container: &Container) -> HashMap<String, Str
     labels
 }
 
-/// Annotations of a container: what is needed to judge and to stop it when the Pod itself is no longer known.
+/// Annotations of a container, which suffice to stop it when its Pod is no longer known.
 pub fn container_annotations(pod: &Pod, container: &Container, restart_count: u32) -> HashMap<String, String> {
     let mut all = HashMap::from([
         (HASH.to_owned(), format!("{:x}", container_hash(container))),
@@ -85,11 +85,11 @@ pub fn container_annotations(pod: &Pod, container: &Container, restart_count: u3
 /// What is read back from a container's annotations.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Annotated {
-    /// Of the spec that the container was made from.
+    /// The hash of the spec that the container was created from.
     pub hash: Option<u64>,
-    /// How often the container had been restarted when this one was made.
+    /// The restart count of this run.
     pub restart_count: u32,
-    /// Where the container may write its last words.
+    /// The path of the termination message in the container.
     pub termination_message_path: String,
     /// `File` or `FallbackToLogsOnError`.
     pub termination_message_policy: String,
@@ -120,7 +120,7 @@ impl Annotated {
     }
 }
 
-/// A container is made anew when this changes: of a running Pod only images can change.
+/// A container is recreated when this hash changes. Only its image can change in a running Pod.
 pub fn container_hash(container: &Container) -> u64 {
     let mut hash = 0x811c_9dc5_u32;
     for byte in container.name.bytes().chain([0]).chain(container.image.as_deref().unwrap_or_default().bytes()) {

@@ -1,22 +1,24 @@
-//! What the runtime has of one Pod: the observed half of every decision.
+//! The state of one Pod in the runtime.
 
 use super::Cri;
 use super::names::{self, Annotated};
 use crate::error::Result;
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
+use k8s_openapi::api::core::v1::{ContainerUser, LinuxContainerUser};
 use std::collections::HashMap;
 use trireme_proto::runtime::v1 as pb;
 
-/// State of a container, as the runtime tells it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+/// The state of a container.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Stage {
-    /// Made, not started.
+    /// Created but not started.
     Created,
     /// Its process runs.
     Running,
-    /// Its process ended.
+    /// Its process has exited.
     Exited,
     /// The runtime does not know.
+    #[default]
     Unknown,
 }
 
@@ -32,27 +34,27 @@ impl From<pb::ContainerState> for Stage {
 }
 
 /// One container of the Pod, alive or dead.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct ContainerState {
     /// The runtime's id, without its scheme.
     pub id: String,
     /// Name within the Pod.
     pub name: String,
-    /// The sandbox it lives in; empty when the runtime does not say.
+    /// Its sandbox, or an empty string if the runtime does not report it.
     pub sandbox_id: String,
     /// See [`Stage`].
     pub stage: Stage,
-    /// Nanoseconds since 1970; zero: not yet. So are the next two.
+    /// Nanoseconds since 1970, or zero if unset, as for the next two fields.
     pub created_at: i64,
     /// When its process started.
     pub started_at: i64,
-    /// When its process ended.
+    /// When its process exited.
     pub finished_at: i64,
-    /// Of a process that ended.
+    /// The exit code, once it has exited.
     pub exit_code: i32,
     /// `Completed`, `Error`, `OOMKilled`, …
     pub reason: String,
-    /// What the runtime has to say, and the container's own last words.
+    /// The runtime's message, and the container's termination message.
     pub message: String,
     /// The image as the runtime names it.
     pub image: String,
@@ -60,12 +62,16 @@ pub struct ContainerState {
     pub image_ref: String,
     /// Where its output goes.
     pub log_path: String,
-    /// What we wrote down when making it.
+    /// The annotations that the kubelet set when creating it.
     pub annotated: Annotated,
     /// Its mounts: (path in the container, path on the host).
     pub mounts: Vec<(String, String)>,
     /// Its current resources. containerd reports them since 1.6.9.
     pub enforced: Option<Enforced>,
+    /// The paths in the container that are mounted recursively read-only.
+    pub recursive_read_only_mounts: Vec<String>,
+    /// The user and groups of its first process. containerd reports them since 2.0.
+    pub user: Option<ContainerUser>,
 }
 
 /// The settings of a container's cgroup that a resize changes. A limit of 0 is none.
@@ -96,7 +102,7 @@ pub struct SandboxState {
     pub id: String,
     /// Counts the sandboxes of a Pod.
     pub attempt: u32,
-    /// Its namespaces and network stand.
+    /// Its namespaces and network are set up.
     pub ready: bool,
     /// Nanoseconds since 1970.
     pub created_at: i64,
@@ -106,7 +112,7 @@ pub struct SandboxState {
     pub host_network: bool,
 }
 
-/// All that the runtime has of a Pod, newest first.
+/// The sandboxes and containers of a Pod, newest first.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PodState {
     /// Newest first.
@@ -132,7 +138,7 @@ impl PodState {
         self.containers.iter().filter(|container| matches!(container.stage, Stage::Running | Stage::Unknown))
     }
 
-    /// Addresses of the Pod, once its sandbox stands.
+    /// The Pod's addresses, once its sandbox is ready.
     pub fn ips(&self) -> &[String] {
         self.sandboxes.first().filter(|sandbox| sandbox.ready).map(|sandbox| sandbox.ips.as_slice()).unwrap_or_default()
     }
@@ -144,7 +150,7 @@ impl PodState {
 }
 
 impl Cri {
-    /// Reads all that the runtime has of a Pod.
+    /// Reads the sandboxes and containers of a Pod.
     pub async fn pod_state(&self, uid: &str) -> Result<PodState> {
         let (sandboxes, containers) =
             tokio::try_join!(self.list_pod_sandboxes(Some(uid)), self.list_containers(Some(uid)))?;
@@ -198,7 +204,15 @@ fn container(status: pb::ContainerStatus, sandbox_id: String) -> ContainerState 
     let stage = Stage::from(status.state());
     let exited = stage == Stage::Exited;
     let annotated = Annotated::read(&status.annotations);
+    let recursive = status.mounts.iter().filter(|mount| mount.recursive_read_only);
+    let user = status.user.and_then(|user| user.linux).map(|user| LinuxContainerUser {
+        uid: user.uid,
+        gid: user.gid,
+        supplemental_groups: Some(user.supplemental_groups).filter(|groups| !groups.is_empty()),
+    });
     ContainerState {
+        recursive_read_only_mounts: recursive.map(|mount| mount.container_path.clone()).collect(),
+        user: user.map(|linux| ContainerUser { linux: Some(linux) }),
         sandbox_id,
         stage,
         name: status.labels.get(names::CONTAINER_NAME).cloned().unwrap_or_default(),

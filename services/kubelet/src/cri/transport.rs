@@ -1,4 +1,4 @@
-//! gRPC over a unix socket, and the trace context that goes along.
+//! gRPC over a Unix socket, with trace context propagation.
 
 use crate::error::{Error, Result};
 use hyper_util::rt::TokioIo;
@@ -11,7 +11,7 @@ use trireme_proto::runtime::v1::runtime_service_client::RuntimeServiceClient;
 use trireme_telemetry::attributes::RPC_SYSTEM;
 use trireme_telemetry::{Hop, Kind, Parent};
 
-/// A node with some hundred Pods answers a list with more than tonic's 4 MiB.
+/// On a node with a few hundred Pods, a list exceeds tonic's default of 4 MiB.
 const MESSAGE: usize = 16 << 20;
 
 #[derive(Clone)]
@@ -22,7 +22,7 @@ pub(super) struct Services {
 impl Services {
     pub(super) fn new(endpoint: &str) -> Result<Self> {
         let path = socket_path(endpoint)?;
-        // The address is never looked at: the connector below dials the socket.
+        // The address is unused: the connector below dials the socket.
         let channel = Endpoint::from_static("http://cri.localhost").connect_with_connector_lazy(tower::service_fn(
             move |_: Uri| {
                 let path = path.clone();
@@ -55,7 +55,7 @@ fn socket_path(endpoint: &str) -> Result<PathBuf> {
     Err(Error::Runtime { endpoint: endpoint.to_owned(), reason, answers: true })
 }
 
-/// tonic wraps what the socket said several times; the innermost says what is wrong.
+/// The innermost error, which tonic wraps several times.
 pub(super) fn root_cause(status: &tonic::Status) -> String {
     let mut error: Option<&dyn std::error::Error> = std::error::Error::source(status);
     let mut last = status.message().to_owned();
@@ -66,7 +66,7 @@ pub(super) fn root_cause(status: &tonic::Status) -> String {
     last
 }
 
-/// The span of a call that changes something; none when it happens outside of any.
+/// The span of a call that changes something, or none outside a trace.
 pub(super) fn span(name: &'static str) -> tracing::Span {
     if trireme_telemetry::current().is_none() {
         return tracing::Span::none();
@@ -76,7 +76,7 @@ pub(super) fn span(name: &'static str) -> tracing::Span {
 }
 
 /// The request with the current trace context, for runtimes that trace too.
-pub(super) fn carry<T>(message: T) -> Request<T> {
+pub(crate) fn carry<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     if let Some(parent) = trireme_telemetry::current()
         && let Ok(value) = parent.to_string().parse()

@@ -1,43 +1,34 @@
-//! Pods: one supervised actor each.
+//! Runs Pods, each in a supervised actor of its own.
 //!
-//! [`plan`], [`status`], [`conditions`], [`env`], [`resources`] and the builders of configs are pure. [`worker`] is the
-//! actor; [`sync`] is its course: look, plan, act, tell; [`report`] writes statuses to the API server without holding anyone up.
+//! A layer imports only from those listed before it:
+//!
+//! 1. `helpers`: accessors and small types, re-exported here ([`view`], [`resources`], [`desired`], …).
+//! 2. [`images`] pulls images, and [`spec`] builds the CRI configs.
+//! 3. [`plan`] decides what to start and to kill.
+//! 4. [`status`] computes and reports the Pod's status, and `runtime` starts and kills containers.
+//! 5. [`worker`] runs the loop: observe, plan, execute, report.
 
-mod act;
-pub mod backoff;
-pub mod conditions;
-pub mod container;
-mod deadline;
-pub mod dns;
-pub mod env;
-pub mod expand;
-pub mod fields;
-mod gc;
-mod hooks;
+#[cfg(test)]
+mod field_tests;
+mod helpers;
 pub mod images;
-pub mod keyring;
-mod kill;
-pub(crate) mod leftovers;
 pub mod plan;
-pub mod pulled;
-pub mod qos;
-pub mod report;
-mod resize;
-mod resizer;
-pub mod resources;
-pub mod restart;
-pub mod sandbox;
-pub mod security;
-mod start;
+pub(crate) mod runtime;
+pub mod spec;
 pub mod status;
-mod stop;
-pub mod sync;
-mod termination;
-mod trace;
-mod tracker;
-pub mod view;
 pub mod worker;
-mod written;
 
-/// Whoever is stopped gets at least this long before SIGKILL.
+pub use helpers::{backoff, desired, expand, failure, qos, resources, view};
+
+// The paths of the first release.
+#[doc(hidden)]
+pub use {
+    images::{keyring, records as pulled},
+    plan::restart,
+    spec::{container, dns, downward as fields, env, sandbox, security},
+    status::{conditions, reporter as report},
+    worker::sync,
+};
+
+/// The shortest time between SIGTERM and SIGKILL.
 pub const MINIMUM_GRACE_SECONDS: i64 = 2;

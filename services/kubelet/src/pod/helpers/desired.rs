@@ -1,0 +1,66 @@
+//! The desired state of a Pod, as the manager publishes it to the Pod's worker.
+
+use super::view;
+use crate::admission::resize::Pending;
+use k8s_openapi::api::core::v1::Pod;
+use std::sync::Arc;
+use trireme_telemetry::Cause;
+
+/// A Pod, with the manager's decisions about it.
+#[derive(Debug, Clone)]
+pub struct Desired {
+    /// The Pod.
+    pub pod: Arc<Pod>,
+    /// The trace context of this revision.
+    pub cause: Cause,
+    /// The Pod was removed from its source, so there is no object left to report to.
+    pub gone: bool,
+    /// The reason and message with which admission rejected the Pod.
+    pub rejected: Option<(String, String)>,
+    /// The mirror Pod of a static Pod.
+    pub mirror: Option<Arc<Pod>>,
+    /// Set while a resize is not granted; `pod` then has the resources from before it.
+    pub resize_pending: Option<Pending>,
+    /// Why the kubelet evicts the Pod.
+    pub evicted: Option<Eviction>,
+}
+
+/// The kubelet's decision to evict a Pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Eviction {
+    /// The message of the Pod's status and event.
+    pub message: String,
+    /// The longest time that its containers get to stop.
+    pub grace_seconds: i64,
+    /// The node's state is the cause, not the Pod's own limits, so the Pod gets the `DisruptionTarget` condition.
+    pub is_disruption: bool,
+}
+
+impl Eviction {
+    /// The grace period of an eviction that cannot wait.
+    pub(crate) const IMMEDIATE: i64 = 1;
+}
+
+impl Desired {
+    /// An admitted Pod that is to run.
+    pub(crate) fn new(pod: Arc<Pod>, cause: Cause) -> Self {
+        Self { pod, cause, gone: false, rejected: None, mirror: None, resize_pending: None, evicted: None }
+    }
+
+    /// Whether the Pod may be running, and is not being evicted already.
+    pub(crate) fn is_active(&self) -> bool {
+        let has_finished = view::is_terminal_phase(view::phase(&self.pod));
+        !self.gone && !has_finished && self.rejected.is_none() && self.evicted.is_none()
+    }
+
+    /// Whether the Pod was deleted.
+    pub fn must_stop(&self) -> bool {
+        self.gone || self.pod.metadata.deletion_timestamp.is_some()
+    }
+
+    /// The grace period of its containers, in seconds.
+    pub(in crate::pod) fn grace(&self) -> i64 {
+        let limit = self.evicted.as_ref().map_or(i64::MAX, |eviction| eviction.grace_seconds);
+        view::grace_seconds(&self.pod).min(limit).max(1)
+    }
+}

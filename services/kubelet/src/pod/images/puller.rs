@@ -1,0 +1,302 @@
+//! Pulls images according to their pull policy, with credentials and backoff.
+
+use super::keyring::{Credential, Keyring, repository};
+use super::records::Records;
+use crate::api::{Events, Objects};
+use crate::cri::Cri;
+use crate::error::Error;
+use crate::pod::backoff::{Backoffs, go_duration};
+use crate::pod::failure::{StartError, StartFailure};
+use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::jiff::Timestamp;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
+use trireme_proto::runtime::v1 as pb;
+
+/// The pull backoffs and last errors of one Pod.
+#[derive(Debug, Default)]
+pub struct Pulls {
+    backoffs: Backoffs,
+    last_errors: HashMap<String, String>,
+}
+
+/// Pulls images for the whole node, with limited concurrency.
+#[derive(Clone)]
+pub struct Puller {
+    cri: Cri,
+    objects: Arc<dyn Objects>,
+    events: Arc<dyn Events>,
+    at_once: Arc<Semaphore>,
+    records: Arc<Records>,
+}
+
+fn start_error(reason: &str, message: String, retry: Duration) -> StartError {
+    StartError { failure: StartFailure { reason: reason.into(), message }, retry }
+}
+
+const RETRY: Duration = Duration::from_secs(10);
+
+impl Puller {
+    /// At most `at_once` pulls run in parallel. `records` decide which Pods may use an image that is already present.
+    pub fn new(
+        cri: Cri,
+        objects: Arc<dyn Objects>,
+        events: Arc<dyn Events>,
+        at_once: usize,
+        records: Arc<Records>,
+    ) -> Self {
+        Self { cri, objects, events, at_once: Arc::new(Semaphore::new(at_once.max(1))), records }
+    }
+
+    /// Ensures that a container's image is present, according to its pull policy.
+    pub async fn ensure(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        sandbox: &pb::PodSandboxConfig,
+        pulls: &mut Pulls,
+    ) -> Result<pb::Image, StartError> {
+        let asked = container.image.as_deref().unwrap_or_default();
+        let event =
+            |warning, reason, message: String| self.events.pod(pod, Some(&container.name), warning, reason, message);
+        let image = match with_default_tag(asked) {
+            Ok(image) => image,
+            Err(error) => {
+                let message = format!("Failed to apply default image tag \"{asked}\": {error}");
+                event(true, "InspectFailed", message.clone());
+                return Err(start_error("InvalidImageName", message, Duration::from_secs(60)));
+            }
+        };
+        let policy = container.image_pull_policy.as_deref().unwrap_or(if image.ends_with(":latest") {
+            "Always"
+        } else {
+            "IfNotPresent"
+        });
+        let absent = || {
+            // The same message for an image that the Pod may not use, so as not to reveal that it is present.
+            let message = format!("Container image \"{asked}\" is not present with pull policy of Never");
+            event(true, "ErrImageNeverPull", message.clone());
+            Err(start_error("ErrImageNeverPull", message, RETRY))
+        };
+        let mut credentials = None;
+        if policy != "Always" {
+            match self.cri.image_status(&image).await {
+                Ok(Some(present)) => {
+                    let held = self.credentials(pod, &image).await;
+                    let must_pull = self.records.must_pull(asked, &present.id, || held.clone());
+                    credentials = Some(held);
+                    if must_pull && policy == "Never" {
+                        return absent();
+                    }
+                    if must_pull {
+                        return self.pull(pod, container, (asked, &image), sandbox, pulls, credentials).await;
+                    }
+                    event(
+                        false,
+                        "Pulled",
+                        format!(
+                            "Container image \"{asked}\" already present on machine and can be accessed by the pod"
+                        ),
+                    );
+                    return Ok(present);
+                }
+                Ok(None) if policy == "Never" => return absent(),
+                Ok(None) => {}
+                Err(error) => {
+                    let message = format!("Failed to inspect image \"{asked}\": {error}");
+                    event(true, "InspectFailed", message.clone());
+                    return Err(start_error("ImageInspectError", message, RETRY));
+                }
+            }
+        }
+        self.pull(pod, container, (asked, &image), sandbox, pulls, credentials).await
+    }
+
+    /// The `ImagePullBackOff` error while the backoff lasts. `is_reported` suppresses the event.
+    pub fn pause(&self, pod: &Pod, container: &Container, pulls: &Pulls, is_reported: bool) -> Option<StartError> {
+        let asked = container.image.as_deref().unwrap_or_default();
+        let not_yet = pulls.backoffs.check_since_failure(asked, Timestamp::now()).err()?;
+        let mut message = format!("Back-off pulling image \"{asked}\"");
+        if !is_reported {
+            self.events.pod(pod, Some(&container.name), false, "BackOff", message.clone());
+        }
+        if let Some(last) = pulls.last_errors.get(asked) {
+            message = format!("{message}: {last}");
+        }
+        Some(start_error("ImagePullBackOff", message, not_yet.left))
+    }
+
+    async fn pull(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        (asked, image): (&str, &str),
+        sandbox: &pb::PodSandboxConfig,
+        pulls: &mut Pulls,
+        credentials: Option<Vec<Credential>>,
+    ) -> Result<pb::Image, StartError> {
+        let event =
+            |warning, reason, message: String| self.events.pod(pod, Some(&container.name), warning, reason, message);
+        let credentials = match credentials {
+            Some(held) => held,
+            None => self.credentials(pod, image).await,
+        };
+        if let Err(error) = self.records.intend(asked) {
+            let message = format!("Failed to record image pull intent for container image \"{asked}\": {error}");
+            return Err(start_error("ErrImagePull", message, RETRY));
+        }
+        event(false, "Pulling", format!("Pulling image \"{asked}\""));
+        let waiting = Instant::now();
+        let permit = self.at_once.acquire().await;
+        let started = Instant::now();
+        let pulled = self.fetch(image, credentials, sandbox).await;
+        drop(permit);
+        match pulled {
+            Ok((pulled, with)) => {
+                self.records.pulled(asked, &pulled.id, with.as_ref());
+                pulls.backoffs.reset(asked);
+                pulls.last_errors.remove(asked);
+                let millis = |since: Instant| go_duration(Duration::from_millis(since.elapsed().as_millis() as u64));
+                let (took, in_all) = (millis(started), millis(waiting));
+                event(
+                    false,
+                    "Pulled",
+                    format!(
+                        "Successfully pulled image \"{asked}\" in {took} ({in_all} including waiting). Image size: {} bytes.",
+                        pulled.size
+                    ),
+                );
+                Ok(pulled)
+            }
+            Err(error) => {
+                self.records.failed(asked);
+                event(true, "Failed", format!("Failed to pull image \"{asked}\": {}", error.with_code()));
+                pulls.backoffs.next(asked, Timestamp::now());
+                let (reason, message) = classify(asked, &error);
+                pulls.last_errors.insert(asked.to_owned(), format!("{reason}: {message}"));
+                // The next sync changes the reason to `ImagePullBackOff`.
+                Err(start_error(reason, message, Duration::from_secs(3)))
+            }
+        }
+    }
+
+    /// Tries each credential in turn, or pulls anonymously if there is none. Also returns the one that worked.
+    async fn fetch(
+        &self,
+        image: &str,
+        credentials: Vec<Credential>,
+        sandbox: &pb::PodSandboxConfig,
+    ) -> Result<(pb::Image, Option<Credential>), Error> {
+        let attempts: Vec<Option<Credential>> = match credentials.is_empty() {
+            true => vec![None],
+            false => credentials.into_iter().map(Some).collect(),
+        };
+        let mut errors: Vec<Error> = Vec::new();
+        for with in attempts {
+            match self.cri.pull_image(image, with.as_ref().map(Credential::auth), sandbox.clone()).await {
+                Ok(reference) => {
+                    let known = self.cri.image_status(&reference).await?;
+                    return Ok((known.unwrap_or(pb::Image { id: reference, ..Default::default() }), with));
+                }
+                Err(error) if errors.iter().any(|other| other.to_string() == error.to_string()) => {}
+                Err(error) => errors.push(error),
+            }
+        }
+        if errors.len() > 1 {
+            let texts: Vec<String> = errors.iter().map(Error::with_code).collect();
+            return Err(Error::Pod(format!("[{}]", texts.join(", "))));
+        }
+        Err(errors.pop().unwrap_or(Error::Cancelled))
+    }
+
+    /// The credentials for an image in the Pod's pull Secrets.
+    async fn credentials(&self, pod: &Pod, image: &str) -> Vec<Credential> {
+        let names = crate::pod::view::spec(pod).image_pull_secrets.as_deref().unwrap_or_default();
+        let (mut keyring, mut missing) = (Keyring::default(), Vec::new());
+        for reference in names.iter().filter(|reference| !reference.name.is_empty()) {
+            match self.objects.secret(crate::pod::view::namespace(pod), &reference.name).await {
+                Ok(secret) => {
+                    if let Err(error) = keyring.add(&secret) {
+                        tracing::info!(error, secret = reference.name, "failed to parse pull secret");
+                    }
+                }
+                Err(error) => {
+                    tracing::info!(%error, secret = reference.name, "unable to retrieve pull secret");
+                    missing.push(reference.name.as_str());
+                }
+            }
+        }
+        if !missing.is_empty() {
+            let message = format!(
+                "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
+                missing.join(", ")
+            );
+            self.events.pod(pod, None, true, "FailedToRetrieveImagePullSecret", message);
+        }
+        keyring.lookup(&repository(image))
+    }
+}
+
+fn classify(image: &str, error: &Error) -> (&'static str, String) {
+    let text = error.to_string();
+    for (prefix, words) in [
+        ("RegistryUnavailable", "the registry is unavailable"),
+        ("SignatureValidationFailed", "the signature validation failed"),
+    ] {
+        if let Some(rest) = text.strip_prefix(prefix) {
+            return (prefix, format!("image pull failed for {image} because {words}{rest}"));
+        }
+    }
+    ("ErrImagePull", error.with_code())
+}
+
+/// A name without tag or digest means `latest`.
+fn with_default_tag(image: &str) -> Result<String, &'static str> {
+    const INVALID: &str = "couldn't parse image name: invalid reference format";
+    if image.is_empty() || image.trim() != image || image.contains(char::is_whitespace) {
+        return Err(INVALID);
+    }
+    if let Some((name, digest)) = image.split_once('@') {
+        return if name.is_empty() || !digest.contains(':') { Err(INVALID) } else { Ok(image.to_owned()) };
+    }
+    let (path, last) = image.rsplit_once('/').map_or(("", image), |(path, last)| (path, last));
+    let (name, tag) = last.split_once(':').map_or((last, None), |(name, tag)| (name, Some(tag)));
+    let lower = |text: &str| !text.chars().any(char::is_uppercase);
+    let repository = path.split('/').skip(usize::from(path.contains(['.', ':']))).all(lower);
+    if name.is_empty() || !lower(name) || !repository || tag == Some("") {
+        return Err(INVALID);
+    }
+    Ok(match tag {
+        Some(_) => image.to_owned(),
+        None => format!("{image}:latest"),
+    })
+}
+
+impl std::fmt::Debug for Puller {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Puller").field("at_once", &self.at_once.available_permits()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_tags() {
+        for (image, full) in [
+            ("busybox", Ok("busybox:latest")),
+            ("busybox:1", Ok("busybox:1")),
+            ("localhost:5000/a/b", Ok("localhost:5000/a/b:latest")),
+            ("a@sha256:0123", Ok("a@sha256:0123")),
+            ("", Err(())),
+            ("A", Err(())),
+            ("a b", Err(())),
+            ("a:", Err(())),
+        ] {
+            assert_eq!(with_default_tag(image).map_err(|_| ()), full.map(str::to_owned), "{image}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! In-place resize, the pure part: compares the resources allocated to a Pod with those that the runtime enforces.
+
+use crate::cri::state::{ContainerState, Enforced, PodState, Stage};
+use crate::pod::resources;
+use crate::pod::view::{self, spec};
+use k8s_openapi::api::core::v1::{Container, Pod};
+
+/// The condition of a resize that the node has not granted.
+pub(in crate::pod) const PENDING: &str = "PodResizePending";
+/// The condition of a resize that is granted but not yet in force.
+pub(in crate::pod) const IN_PROGRESS: &str = "PodResizeInProgress";
+
+/// What the runtime should enforce for a container.
+pub(in crate::pod) fn target(pod: &Pod, container: &Container) -> Enforced {
+    // The node's memory affects only the OOM score, which a resize leaves alone.
+    Enforced::from(&resources::container_limits(pod, container, 0))
+}
+
+/// The resources, by name, in which a running container differs from its spec.
+pub(in crate::pod) fn outdated(pod: &Pod, container: &Container, run: &ContainerState) -> Vec<&'static str> {
+    let Some(actual) = run.enforced.filter(|_| run.stage == Stage::Running) else { return Vec::new() };
+    let wanted = target(pod, container);
+    let cpu = (actual.cpu_shares, actual.cpu_quota) != (wanted.cpu_shares, wanted.cpu_quota);
+    let memory = actual.memory_limit != wanted.memory_limit;
+    [("cpu", cpu), ("memory", memory)].into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
+}
+
+/// Whether the container's `resizePolicy` demands a restart for what has changed.
+pub(in crate::pod) fn needs_restart(pod: &Pod, container: &Container, run: &ContainerState) -> bool {
+    let mut restarting =
+        container.resize_policy.iter().flatten().filter(|one| one.restart_policy == "RestartContainer");
+    restarting.any(|policy| outdated(pod, container, run).contains(&policy.resource_name.as_str()))
+}
+
+/// The running containers that differ from their spec.
+pub(in crate::pod) fn outdated_containers<'a>(
+    pod: &'a Pod,
+    state: &'a PodState,
+) -> Vec<(&'a Container, &'a ContainerState)> {
+    let containers = spec(pod).containers.iter().chain(view::init_containers(pod));
+    let runs = containers.filter_map(|container| Some((container, state.latest(&container.name)?)));
+    runs.filter(|(container, run)| !outdated(pod, container, run).is_empty()).collect()
+}

@@ -1,0 +1,80 @@
+//! Removes a Pod's dead containers, sandboxes and logs.
+
+use super::container_files::{self, Places};
+use crate::blocking;
+use crate::cri::state::{PodState, Stage};
+use crate::error::{Error, Result};
+use crate::host::Host;
+use crate::pod::spec::container;
+use crate::pod::view;
+use k8s_openapi::api::core::v1::Pod;
+use std::collections::{HashMap, HashSet};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+/// The newest dead container of a name is kept for its logs and exit code, and so is the one before a running one.
+const KEEP: usize = 2;
+
+/// Removes old attempts of containers with their files, and sandboxes that were replaced and hold nothing.
+pub(in crate::pod) async fn old_attempts(host: &Host, pod: &Pod, state: &PodState) -> Result<()> {
+    let (cri, dir) = (&host.cri, host.volumes.pod_dir(view::uid(pod)));
+    let config = &host.config;
+    let places = Places { links: config.container_log_links.as_deref(), logs: &config.pod_log_dir, pod: &dir };
+    let mut seen: HashMap<&str, usize> = HashMap::new();
+    let mut kept_sandboxes = HashSet::new();
+    for run in &state.containers {
+        let count = seen.entry(run.name.as_str()).or_default();
+        *count += 1;
+        if *count > KEEP && matches!(run.stage, Stage::Exited | Stage::Created) {
+            ignore_missing(cri.remove_container(&run.id).await)?;
+            let files = container_files::of_container(&places, pod, run);
+            let removed = tokio::task::spawn_blocking(move || container_files::remove(&files)).await;
+            removed.map_err(|error| Error::Pod(format!("failed to remove a container's files: {error}")))?;
+        } else {
+            kept_sandboxes.insert(run.sandbox_id.as_str());
+        }
+    }
+    for sandbox in state.sandboxes.iter().skip(1) {
+        if !sandbox.ready && !kept_sandboxes.contains(sandbox.id.as_str()) {
+            ignore_missing(cri.remove_pod_sandbox(&sandbox.id).await)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the containers, sandboxes and logs of a Pod that has stopped.
+pub(crate) async fn remove_pod(host: &Host, pod: &Pod, state: &PodState) -> Result<()> {
+    let cri = &host.cri;
+    for run in &state.containers {
+        ignore_missing(cri.remove_container(&run.id).await)?;
+    }
+    for sandbox in &state.sandboxes {
+        ignore_missing(cri.stop_pod_sandbox(&sandbox.id).await)?;
+        ignore_missing(cri.remove_pod_sandbox(&sandbox.id).await)?;
+    }
+    remove_logs(host, container::log_directory(&host.config.pod_log_dir, pod)).await
+}
+
+/// Removes a Pod's log directory and the links into it. A failure is only logged, and garbage collection retries.
+pub(crate) async fn remove_logs(host: &Host, directory: PathBuf) -> Result<()> {
+    let links = host.config.container_log_links.clone();
+    blocking::run(move || {
+        if let Some(links) = links {
+            container_files::remove(&container_files::links_into(&links, &directory));
+        }
+        if let Err(error) = std::fs::remove_dir_all(&directory)
+            && error.kind() != ErrorKind::NotFound
+        {
+            tracing::info!(%error, path = %directory.display(), "failed to remove Pod logs");
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn ignore_missing(result: Result<()>) -> Result<()> {
+    match result {
+        Err(error) if error.is_not_found() => Ok(()),
+        other => other,
+    }
+}

@@ -1,0 +1,87 @@
+//! Creates the sandbox of a Pod.
+
+use crate::blocking;
+use crate::error::{Error, Result};
+use crate::host::Host;
+use crate::pod::spec::{container, sandbox, user_namespace};
+use crate::pod::view;
+use k8s_openapi::api::core::v1::Pod;
+use trireme_proto::runtime::v1 as pb;
+
+/// The sandbox that containers are started in.
+#[derive(Debug, Clone)]
+pub(in crate::pod) struct Sandbox {
+    pub(in crate::pod) id: String,
+    pub(in crate::pod) config: pb::PodSandboxConfig,
+    pub(in crate::pod) ips: Vec<String>,
+}
+
+impl Sandbox {
+    pub(super) fn user_namespace(&self) -> Option<&pb::UserNamespace> {
+        self.config.linux.as_ref()?.security_context.as_ref()?.namespace_options.as_ref()?.userns_options.as_ref()
+    }
+}
+
+/// Creates a sandbox. A failure is also recorded as an event.
+pub(in crate::pod) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Result<Sandbox> {
+    if let Some((reason, message)) = obstacle(host, pod) {
+        host.api.events.pod(pod, None, true, reason, message.clone());
+        return Err(Error::Pod(message));
+    }
+    let (id, config) = run(host, pod, attempt).await.inspect_err(|error| {
+        let message = format!("Failed to create pod sandbox: {}", error.with_code());
+        host.api.events.pod(pod, None, true, "FailedCreatePodSandBox", message);
+    })?;
+    let status = host.cri.pod_sandbox_status(&id).await?;
+    let network = status.and_then(|status| status.network).unwrap_or_default();
+    let ips = if view::host_network(pod) {
+        host.machine.ips.clone()
+    } else {
+        let additional = network.additional_ips.into_iter().map(|ip| ip.ip);
+        std::iter::once(network.ip).chain(additional).filter(|ip| !ip.is_empty()).collect()
+    };
+    Ok(Sandbox { id, config, ips })
+}
+
+/// The reason and message of the event, if the Pod cannot get a sandbox yet.
+fn obstacle(host: &Host, pod: &Pod) -> Option<(&'static str, String)> {
+    if let Some(why) = sandbox::unsupported_claim(pod) {
+        return Some(("FailedPrepareDynamicResources", format!("Failed to prepare dynamic resources: {why}")));
+    }
+    let why = host.network.borrow().clone().err().filter(|_| !view::host_network(pod))?;
+    Some(("NetworkNotReady", format!("network is not ready: {why}")))
+}
+
+async fn run(host: &Host, pod: &Pod, attempt: u32) -> Result<(String, pb::PodSandboxConfig)> {
+    let handler = sandbox::handler(host, pod).await?;
+    let config = config(host, pod, attempt).await?;
+    let logs = &config.log_directory;
+    std::fs::create_dir_all(logs).map_err(|error| Error::io("create", logs, error))?;
+    Ok((host.cri.run_pod_sandbox(config.clone(), &handler).await?, config))
+}
+
+/// The config of a sandbox, which the runtime also needs for each container.
+pub(in crate::pod) async fn config(host: &Host, pod: &Pod, attempt: u32) -> Result<pb::PodSandboxConfig> {
+    let (hostname, domain) = host.resolver.hostname(pod)?;
+    let settings = sandbox::NodeSettings {
+        log_directory: container::log_directory(&host.config.pod_log_dir, pod),
+        cgroup_parent: host.cgroups.parent_of(pod),
+        dns: host.resolver.of_pod(pod)?,
+        hostname,
+        domain,
+        user_namespace: users(host, pod).await?,
+    };
+    sandbox::config(pod, attempt, &settings)
+}
+
+async fn users(host: &Host, pod: &Pod) -> Result<Option<pb::UserNamespace>> {
+    if !view::has_user_namespace(pod) {
+        return Ok(None);
+    }
+    let handler = sandbox::handler(host, pod).await?;
+    if !host.features.borrow().user_namespaces.contains(&handler) {
+        return Err(user_namespace::unsupported(&handler));
+    }
+    let (root, uid) = (host.volumes.clone(), view::uid(pod).to_owned());
+    blocking::run(move || user_namespace::get_or_allocate(&root, &uid)).await.map(Some)
+}

@@ -1,0 +1,184 @@
+//! Starting one container: image, config, create, start, postStart hook.
+
+use super::sandbox::Sandbox;
+use super::{container_files, hooks, kill};
+use crate::blocking;
+use crate::cri::state::{ContainerState, PodState, Stage};
+use crate::error::Error;
+use crate::host::Host;
+use crate::pod::failure::{StartError, StartFailure};
+use crate::pod::images::Pulls;
+use crate::pod::plan::KillReason;
+use crate::pod::spec::container::{self, Parts};
+use crate::pod::spec::security::{self, ImageUser};
+use crate::pod::spec::{env, image_volumes};
+use crate::pod::view::{self, Role};
+use crate::volumes::Volumes;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use std::time::Duration;
+use trireme_proto::runtime::v1 as pb;
+
+const RETRY: Duration = Duration::from_secs(10);
+
+/// The images that a container needs.
+struct Images {
+    own: pb::Image,
+    /// The reference and the ID of each image volume.
+    mounted: Vec<(String, String)>,
+}
+
+/// Starts a container. An error becomes its waiting state.
+pub(in crate::pod) async fn start(
+    host: &Host,
+    pod: &Pod,
+    (role, container): (Role, &Container),
+    sandbox: &Sandbox,
+    state: &PodState,
+    volumes: &Volumes,
+    pulls: &mut Pulls,
+) -> Result<(), StartError> {
+    let images = pull_images(host, pod, container, sandbox, pulls).await?;
+    let log_root = container::log_directory(&host.config.pod_log_dir, pod);
+    let logs = log_root.join(&container.name);
+    let restart_count = match state.latest(&container.name) {
+        Some(latest) => latest.annotated.restart_count + 1,
+        None => container::restart_count_from_logs(&logs),
+    };
+    let config = build(host, pod, (role, container), sandbox, state, volumes, &images, restart_count).await;
+    let config = config.map_err(|error| refuse(host, pod, container, "CreateContainerConfigError", &error))?;
+    std::fs::create_dir_all(&logs)
+        .map_err(|error| Error::io("create", &logs, error))
+        .map_err(|error| refuse(host, pod, container, "CreateContainerConfigError", &error))?;
+    let id = host
+        .cri
+        .create_container(&sandbox.id, config, sandbox.config.clone())
+        .await
+        .map_err(|error| refuse(host, pod, container, "CreateContainerError", &error))?;
+    let event = |reason, message: &str| host.api.events.pod(pod, Some(&container.name), false, reason, message.into());
+    event("Created", "Container created");
+    host.cri.start_container(&id).await.map_err(|error| refuse(host, pod, container, "RunContainerError", &error))?;
+    event("Started", "Container started");
+    if let Some(links) = &host.config.container_log_links {
+        let log = log_root.join(container::log_path(&container.name, restart_count));
+        if let Err(error) = container_files::link_log(links, pod, &container.name, &id, &log) {
+            tracing::debug!(%error, "failed to link container log");
+        }
+    }
+    post_start(host, pod, container, sandbox, id).await
+}
+
+async fn pull_images(
+    host: &Host,
+    pod: &Pod,
+    container: &Container,
+    sandbox: &Sandbox,
+    pulls: &mut Pulls,
+) -> Result<Images, StartError> {
+    let report = |error: &StartError| failed(host, pod, container, &error.failure.reason);
+    let mut mounted = Vec::new();
+    for volume in image_volumes::to_pull(pod, container) {
+        image_volumes::check_runtime(host.cri.identity())
+            .map_err(|error| refuse(host, pod, container, "CreateContainerConfigError", &error))?;
+        let image = host.puller.ensure(pod, &volume, &sandbox.config, pulls).await.inspect_err(report)?;
+        mounted.push((volume.image.unwrap_or_default(), image.id));
+    }
+    let own = host.puller.ensure(pod, container, &sandbox.config, pulls).await.inspect_err(report)?;
+    Ok(Images { own, mounted })
+}
+
+fn failed(host: &Host, pod: &Pod, container: &Container, why: &str) {
+    host.api.events.pod(pod, Some(&container.name), true, "Failed", format!("Error: {why}"));
+}
+
+fn refuse(host: &Host, pod: &Pod, container: &Container, reason: &str, error: &Error) -> StartError {
+    failed(host, pod, container, &error.to_string());
+    StartError { failure: StartFailure { reason: reason.into(), message: error.to_string() }, retry: RETRY }
+}
+
+#[allow(clippy::too_many_arguments, reason = "all that a container is made of, once")]
+async fn build(
+    host: &Host,
+    pod: &Pod,
+    (role, container): (Role, &Container),
+    sandbox: &Sandbox,
+    state: &PodState,
+    volumes: &Volumes,
+    images: &Images,
+    restart_count: u32,
+) -> Result<pb::ContainerConfig, Error> {
+    let around = host.surroundings(&sandbox.ips);
+    let services = host.services().await;
+    let env = env::make_with_volumes(pod, container, &around, &*host.api.objects, &services, volumes).await?;
+    let mut mounts = {
+        let root = host.volumes.clone();
+        let (pod, container, volumes, env) = (pod.clone(), container.clone(), volumes.clone(), env.clone());
+        blocking::run(move || root.mounts(&pod, &container, &volumes, &env)).await?
+    };
+    for (reference, id) in &images.mounted {
+        image_volumes::resolve(&mut mounts, reference, id);
+    }
+    let handler = crate::pod::spec::sandbox::handler(host, pod).await?;
+    security::read_only_below(container, &mut mounts, host.features.borrow().read_only_below.contains(&handler))?;
+    let target = (role == Role::Ephemeral).then(|| target_of(pod, container, state)).flatten();
+    let image_user = ImageUser::of(Some(&images.own));
+    let mut config = container::config(
+        pod,
+        container,
+        Parts {
+            restart_count,
+            image_ref: &images.own.id,
+            image_user: &image_user,
+            env: &env,
+            mounts,
+            root_dir: host.volumes.root_dir(),
+            pod_dir: &host.volumes.pod_dir(view::uid(pod)),
+            node_memory: host.machine.memory,
+            target: target.as_deref(),
+            user_namespace: sandbox.user_namespace(),
+        },
+    )?;
+    config.devices = crate::volumes::devices(container, volumes)?;
+    if let Some(resources) = config.linux.as_mut().and_then(|linux| linux.resources.as_mut()) {
+        host.cgroups.complete(resources);
+    }
+    if let Some(context) = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut()) {
+        context.supplemental_groups.extend(volumes.values().filter_map(|volume| volume.claimed.as_ref()?.gid));
+    }
+    Ok(config)
+}
+
+/// The running container whose PID namespace an ephemeral container joins.
+fn target_of(pod: &Pod, container: &Container, state: &PodState) -> Option<String> {
+    let all = view::spec(pod).ephemeral_containers.as_deref().unwrap_or_default();
+    let target = all.iter().find(|one| one.name == container.name)?.target_container_name.as_deref()?;
+    state.latest(target).filter(|run| run.stage == Stage::Running).map(|run| run.id.clone())
+}
+
+async fn post_start(
+    host: &Host,
+    pod: &Pod,
+    container: &Container,
+    sandbox: &Sandbox,
+    id: String,
+) -> Result<(), StartError> {
+    let Some(handler) = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.post_start.as_ref()) else {
+        return Ok(());
+    };
+    let ip = sandbox.ips.first().map(String::as_str).unwrap_or("127.0.0.1");
+    let Err(message) = hooks::run(&host.cri, container, &id, ip, handler).await else { return Ok(()) };
+    tracing::info!(pod = view::formatted(pod), container = container.name, error = message, "postStart hook failed");
+    host.api.events.pod(pod, Some(&container.name), true, "FailedPostStartHook", "PostStartHook failed".into());
+    let run = ContainerState {
+        id,
+        name: container.name.clone(),
+        sandbox_id: sandbox.id.clone(),
+        stage: Stage::Running,
+        ..ContainerState::default()
+    };
+    let why = Some("FailedPostStartHook".to_owned());
+    if let Err(error) = kill::container(host, pod, &run, ip, why, KillReason::Other, None).await {
+        tracing::warn!(%error, container = container.name, "failed to stop container after its postStart hook failed");
+    }
+    let failure = StartFailure { reason: "PostStartHookError".into(), message };
+    Err(StartError { failure, retry: RETRY })
+}

@@ -1,0 +1,126 @@
+//! The CRI config of a Pod's sandbox.
+
+use super::security;
+use crate::admission::sysctls::normalized;
+use crate::cri::names;
+use crate::error::{Error, Result};
+use crate::host::Host;
+use crate::pod::view::{self, spec};
+use k8s_openapi::api::core::v1::Pod;
+use std::path::PathBuf;
+use trireme_proto::runtime::v1 as pb;
+
+#[doc(hidden)]
+pub use NodeSettings as Place;
+
+/// The kernel's limit for a host name.
+const MAX_HOSTNAME: usize = 64;
+
+/// The node-specific settings of a sandbox.
+#[derive(Debug, Clone)]
+pub struct NodeSettings {
+    /// The Pod's log directory.
+    pub log_directory: PathBuf,
+    /// The Pod's cgroup.
+    pub cgroup_parent: String,
+    /// The contents of resolv.conf.
+    pub dns: pb::DnsConfig,
+    /// Host name within the Pod.
+    pub hostname: String,
+    /// Domain of the host name.
+    pub domain: String,
+    /// The Pod's user namespace, if it has one.
+    pub user_namespace: Option<pb::UserNamespace>,
+}
+
+/// The runtime handler of the Pod's RuntimeClass, or an empty string for the default.
+pub(in crate::pod) async fn handler(host: &Host, pod: &Pod) -> Result<String> {
+    match spec(pod).runtime_class_name.as_deref().unwrap_or_default() {
+        "" => Ok(String::new()),
+        class => host.api.objects.runtime_handler(class).await,
+    }
+}
+
+/// Why the Pod's devices cannot be prepared, if it has any: without them it must not run.
+pub(in crate::pod) fn unsupported_claim(pod: &Pod) -> Option<String> {
+    let implicit = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
+    let explicit = spec(pod).resource_claims.iter().flatten().map(|claim| &claim.name);
+    let name = explicit.chain(implicit.map(|claim| &claim.resource_claim_name)).next()?;
+    Some(format!("resource claim \"{name}\" needs a DRA driver, and this kubelet does not support DRA drivers"))
+}
+
+/// The sandbox of a Pod.
+pub fn config(pod: &Pod, attempt: u32, place: &NodeSettings) -> Result<pb::PodSandboxConfig> {
+    let spec = spec(pod);
+    let host_network = view::host_network(pod);
+    let hostname = match spec.set_hostname_as_fqdn {
+        Some(true) if !place.domain.is_empty() => format!("{}.{}", place.hostname, place.domain),
+        _ => place.hostname.clone(),
+    };
+    if hostname.len() > MAX_HOSTNAME && !host_network {
+        return Err(Error::Pod(format!(
+            "failed to construct FQDN from pod hostname and cluster domain, FQDN {hostname} is too long \
+             ({MAX_HOSTNAME} characters is the max, {} characters requested)",
+            hostname.len()
+        )));
+    }
+    let context = spec.security_context.clone().unwrap_or_default();
+    let sysctls =
+        context.sysctls.into_iter().flatten().map(|sysctl| (normalized(&sysctl.name), sysctl.value)).collect();
+    Ok(pb::PodSandboxConfig {
+        metadata: Some(pb::PodSandboxMetadata {
+            name: view::name(pod).to_owned(),
+            uid: view::uid(pod).to_owned(),
+            namespace: view::namespace(pod).to_owned(),
+            attempt,
+        }),
+        hostname: if host_network { String::new() } else { hostname },
+        log_directory: place.log_directory.to_string_lossy().into_owned(),
+        dns_config: Some(place.dns.clone()),
+        port_mappings: if host_network { Vec::new() } else { port_mappings(pod) },
+        labels: names::sandbox_labels(pod),
+        annotations: names::sandbox_annotations(pod),
+        linux: Some(pb::LinuxPodSandboxConfig {
+            cgroup_parent: place.cgroup_parent.clone(),
+            security_context: Some(pb::LinuxSandboxSecurityContext {
+                namespace_options: Some(security::namespaces_in(pod, place.user_namespace.as_ref())?),
+                selinux_options: context.se_linux_options.map(security::selinux),
+                run_as_user: context.run_as_user.map(|value| pb::Int64Value { value }),
+                run_as_group: context.run_as_group.map(|value| pb::Int64Value { value }),
+                supplemental_groups: security::groups(pod),
+                supplemental_groups_policy: security::groups_policy(pod).into(),
+                privileged: security::has_privileged(pod),
+                seccomp: Some(pb::SecurityProfile {
+                    profile_type: pb::security_profile::ProfileType::RuntimeDefault.into(),
+                    localhost_ref: String::new(),
+                }),
+                ..Default::default()
+            }),
+            sysctls,
+            ..Default::default()
+        }),
+    })
+}
+
+fn port_mappings(pod: &Pod) -> Vec<pb::PortMapping> {
+    let containers =
+        spec(pod).containers.iter().chain(view::init_containers(pod).iter().filter(|c| view::is_sidecar(c)));
+    let mut mappings: Vec<pb::PortMapping> = Vec::new();
+    for port in containers.flat_map(|container| container.ports.iter().flatten()) {
+        let protocol = match port.protocol.as_deref() {
+            Some("UDP") => pb::Protocol::Udp,
+            Some("SCTP") => pb::Protocol::Sctp,
+            _ => pb::Protocol::Tcp,
+        };
+        let mapping = pb::PortMapping {
+            protocol: protocol.into(),
+            container_port: port.container_port,
+            host_port: port.host_port.unwrap_or_default(),
+            host_ip: port.host_ip.clone().unwrap_or_default(),
+        };
+        if mapping.host_port > 0 && !mappings.contains(&mapping) {
+            mappings.push(mapping);
+        }
+    }
+    mappings
+}

@@ -1,0 +1,239 @@
+//! The conditions of a Pod that its kubelet owns.
+
+use super::generate::{Inputs, time};
+use crate::admission::resize::Pending;
+use crate::pod::plan::{judge_sandbox, resize, restart};
+use crate::pod::view::{self, spec};
+use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition, PodStatus};
+
+/// Condition types that only the kubelet writes.
+pub const OWNED: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
+
+/// Types that only the kubelet writes, and removes once a resize is done.
+pub(super) const RESIZE: [&str; 2] = [resize::PENDING, resize::IN_PROGRESS];
+
+/// Only Pods with a `RestartAllContainers` rule have this condition.
+const ALL_RESTARTING: &str = "AllContainersRestarting";
+
+/// The reason of a `DisruptionTarget` condition that the kubelet set. Other components write that type too.
+const BY_KUBELET: &str = "TerminationByKubelet";
+
+struct Verdict {
+    type_: &'static str,
+    status: bool,
+    reason: &'static str,
+    message: String,
+}
+
+impl Verdict {
+    fn good(type_: &'static str) -> Self {
+        Self { type_, status: true, reason: "", message: String::new() }
+    }
+
+    fn bad(type_: &'static str, reason: &'static str, message: String) -> Self {
+        Self { type_, status: false, reason, message }
+    }
+}
+
+/// The conditions of a status whose containers and phase are filled in. Conditions of other components are preserved.
+pub fn generate(inputs: &Inputs<'_>, status: &PodStatus) -> Vec<PodCondition> {
+    let known = inputs.pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
+    let mut all: Vec<PodCondition> = known.into_iter().filter(|condition| !is_ours(condition)).collect();
+    // Set by this kubelet once, when it evicts.
+    let before = inputs.previous.conditions.as_deref().unwrap_or_default();
+    if let Some(disruption) = before.iter().find(|condition| condition.type_ == "DisruptionTarget")
+        && !all.iter().any(|condition| condition.type_ == "DisruptionTarget")
+    {
+        all.push(disruption.clone());
+    }
+    let containers = containers_ready(inputs, status);
+    let ready = ready(inputs, &all, &containers);
+    for verdict in
+        [ready_to_start(inputs), initialized(inputs, status), ready, containers, Verdict::good("PodScheduled")]
+    {
+        all.push(condition(inputs, verdict));
+    }
+    if restart::can_restart_all(inputs.pod) {
+        all.push(condition(inputs, all_restarting(inputs, status)));
+    }
+    all
+}
+
+/// Whether the previous status reported that all containers are being removed for a restart.
+pub(super) fn were_all_restarting(inputs: &Inputs<'_>) -> bool {
+    was_true(inputs, ALL_RESTARTING)
+}
+
+fn was_true(inputs: &Inputs<'_>, type_: &str) -> bool {
+    inputs.previous.conditions.iter().flatten().any(|old| old.type_ == type_ && old.status == "True")
+}
+
+fn all_restarting(inputs: &Inputs<'_>, status: &PodStatus) -> Verdict {
+    let reason = match status.phase.as_deref() {
+        Some("Succeeded") => "PodCompleted",
+        Some("Failed") => "PodFailed",
+        _ if restart::restart_all_trigger(inputs.pod, inputs.state).is_some() => {
+            let message = "container exited with restart policy rule".to_owned();
+            return Verdict { type_: ALL_RESTARTING, status: true, reason: "RestartAllContainersStarted", message };
+        }
+        _ => "",
+    };
+    Verdict::bad(ALL_RESTARTING, reason, String::new())
+}
+
+/// Sets `DisruptionTarget` on a Pod that was evicted for node pressure. A Job's failure policy can match it.
+pub(in crate::pod) fn mark_disrupted(inputs: &Inputs<'_>, status: &mut PodStatus, message: &str) {
+    const TYPE: &str = "DisruptionTarget";
+    let verdict = Verdict { type_: TYPE, status: true, reason: BY_KUBELET, message: message.to_owned() };
+    let all = status.conditions.get_or_insert_default();
+    all.retain(|condition| condition.type_ != TYPE);
+    all.insert(0, condition(inputs, verdict));
+}
+
+pub(super) fn is_our_disruption(condition: &PodCondition) -> bool {
+    condition.reason.as_deref() == Some(BY_KUBELET)
+}
+
+/// Whether the kubelet writes conditions of this type.
+pub(super) fn is_ours(condition: &PodCondition) -> bool {
+    OWNED.iter().chain(&RESIZE).chain(&[ALL_RESTARTING]).any(|type_| condition.type_ == *type_)
+}
+
+/// The conditions of a resize that is not finished. `error` is why the last attempt to apply it failed.
+pub(in crate::pod) fn of_resize(
+    inputs: &Inputs<'_>,
+    pending: Option<&Pending>,
+    error: Option<&str>,
+) -> Vec<PodCondition> {
+    let holds = |type_, reason, message: &str| Verdict { type_, status: true, reason, message: message.to_owned() };
+    let pending = pending.map(|pending| holds(resize::PENDING, pending.reason, &pending.message));
+    let in_progress = match error {
+        Some(error) => Some(holds(resize::IN_PROGRESS, "Error", error)),
+        None if resize::outdated_containers(inputs.pod, inputs.state).is_empty() => None,
+        None => Some(holds(resize::IN_PROGRESS, "", "")),
+    };
+    pending.into_iter().chain(in_progress).map(|verdict| condition(inputs, verdict)).collect()
+}
+
+/// A condition's time is that of its last change of status.
+fn condition(inputs: &Inputs<'_>, verdict: Verdict) -> PodCondition {
+    let status = if verdict.status { "True" } else { "False" };
+    let known = inputs.pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
+    let before = inputs.previous.conditions.as_deref().unwrap_or_default();
+    let same = before.iter().chain(known).find(|old| old.type_ == verdict.type_ && old.status == status);
+    PodCondition {
+        type_: verdict.type_.into(),
+        status: status.into(),
+        reason: (!verdict.reason.is_empty()).then(|| verdict.reason.into()),
+        message: (!verdict.message.is_empty()).then_some(verdict.message),
+        last_transition_time: same.and_then(|old| old.last_transition_time.clone()).or_else(|| Some(time(inputs.now))),
+        last_probe_time: None,
+        observed_generation: inputs.pod.metadata.generation,
+    }
+}
+
+fn ready_to_start(inputs: &Inputs<'_>) -> Verdict {
+    let verdict = judge_sandbox(inputs.pod, inputs.state);
+    if verdict.changed {
+        Verdict::bad("PodReadyToStartContainers", "PodSandboxNotReady", verdict.message.into())
+    } else {
+        Verdict::good("PodReadyToStartContainers")
+    }
+}
+
+fn listed(names: &[&str]) -> String {
+    format!("[{}]", names.join(" "))
+}
+
+fn complaints(unknown: &[&str], bad: &[&str], what: &str) -> String {
+    let mut all = Vec::new();
+    if !unknown.is_empty() {
+        all.push(format!("containers with unknown status: {}", listed(unknown)));
+    }
+    if !bad.is_empty() {
+        all.push(format!("containers with {what} status: {}", listed(bad)));
+    }
+    all.join(", ")
+}
+
+fn find<'a>(status: &'a PodStatus, name: &str) -> Option<&'a ContainerStatus> {
+    let lists = [status.container_statuses.as_deref(), status.init_container_statuses.as_deref()];
+    lists.into_iter().flatten().flatten().find(|container| container.name == name)
+}
+
+fn containers_ready(inputs: &Inputs<'_>, status: &PodStatus) -> Verdict {
+    const TYPE: &str = "ContainersReady";
+    let (mut unknown, mut unready) = (Vec::new(), Vec::new());
+    let sidecars = view::init_containers(inputs.pod).iter().filter(|container| view::is_sidecar(container));
+    for container in sidecars.chain(&spec(inputs.pod).containers) {
+        match find(status, &container.name) {
+            None => unknown.push(container.name.as_str()),
+            Some(one) if !one.ready => unready.push(container.name.as_str()),
+            Some(_) => {}
+        }
+    }
+    match status.phase.as_deref() {
+        Some("Succeeded") if unknown.is_empty() => return Verdict::bad(TYPE, "PodCompleted", String::new()),
+        Some("Failed") => return Verdict::bad(TYPE, "PodFailed", String::new()),
+        _ => {}
+    }
+    let message = complaints(&unknown, &unready, "unready");
+    if message.is_empty() { Verdict::good(TYPE) } else { Verdict::bad(TYPE, "ContainersNotReady", message) }
+}
+
+fn ready(inputs: &Inputs<'_>, others: &[PodCondition], containers: &Verdict) -> Verdict {
+    const TYPE: &str = "Ready";
+    if !containers.status {
+        return Verdict::bad(TYPE, containers.reason, containers.message.clone());
+    }
+    let gates = spec(inputs.pod).readiness_gates.as_deref().unwrap_or_default();
+    let mut complaints = Vec::new();
+    for gate in gates {
+        let type_ = &gate.condition_type;
+        match others.iter().find(|condition| &condition.type_ == type_) {
+            None => {
+                complaints.push(format!("corresponding condition of pod readiness gate \"{type_}\" does not exist."))
+            }
+            Some(condition) if condition.status != "True" => complaints.push(format!(
+                "the status of pod readiness gate \"{type_}\" is not \"True\", but {}",
+                condition.status
+            )),
+            Some(_) => {}
+        }
+    }
+    if complaints.is_empty() {
+        Verdict::good(TYPE)
+    } else {
+        Verdict::bad(TYPE, "ReadinessGatesNotReady", complaints.join(", "))
+    }
+}
+
+fn initialized(inputs: &Inputs<'_>, status: &PodStatus) -> Verdict {
+    const TYPE: &str = "Initialized";
+    let (mut unknown, mut incomplete) = (Vec::new(), Vec::new());
+    for container in view::init_containers(inputs.pod) {
+        let Some(one) = find(status, &container.name) else {
+            unknown.push(container.name.as_str());
+            continue;
+        };
+        let done = if view::is_sidecar(container) { one.started == Some(true) } else { one.ready };
+        if !done {
+            incomplete.push(container.name.as_str());
+        }
+    }
+    if status.phase.as_deref() == Some("Succeeded") && unknown.is_empty() {
+        return Verdict { type_: TYPE, status: true, reason: "PodCompleted", message: String::new() };
+    }
+    let began = status
+        .container_statuses
+        .iter()
+        .flatten()
+        .any(|one| one.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some()));
+    let message = complaints(&unknown, &incomplete, "incomplete");
+    let is_restart = restart::can_restart_all(inputs.pod) && was_true(inputs, TYPE);
+    if began || is_restart || message.is_empty() {
+        Verdict::good(TYPE)
+    } else {
+        Verdict::bad(TYPE, "ContainersNotInitialized", message)
+    }
+}

@@ -1,0 +1,241 @@
+//! Writes Pod statuses to the API server.
+//!
+//! A worker must not wait for the API server, because containers are restarted even while the control plane is down.
+//! This actor holds the newest unwritten status of each Pod and retries it, with one request in flight per Pod.
+
+use super::conditions::{RESIZE, is_our_disruption, is_ours};
+use super::written::Written;
+use crate::api::Pods;
+use crate::error::{Error, Result};
+use crate::pod::desired::Desired;
+use crate::pod::view;
+use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, WrapFuture as _};
+use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
+use serde_json::{Value, json};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::Instrument as _;
+use trireme_service::actor::{self, Address, Limits};
+
+/// The object that is written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Target {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its UID, which guards against writing to another Pod with the same name.
+    pub uid: String,
+}
+
+impl Target {
+    /// The Pod itself or its mirror Pod, or `None` if it has no object in the API.
+    pub fn of(desired: &Desired) -> Option<Self> {
+        let pod = match &desired.mirror {
+            Some(mirror) => mirror,
+            None if view::is_static(&desired.pod) => return None,
+            None => &desired.pod,
+        };
+        Some(Self {
+            namespace: view::namespace(pod).to_owned(),
+            name: view::name(pod).to_owned(),
+            uid: view::uid(pod).to_owned(),
+        })
+    }
+}
+
+/// A status to be written.
+#[derive(Debug, Clone)]
+pub struct Report {
+    /// The object to write to.
+    pub target: Target,
+    /// The status.
+    pub status: PodStatus,
+    /// The span of the sync that produced the status.
+    pub span: tracing::Span,
+    /// The Pod is gone from this node: delete it after its status is written.
+    pub delete: bool,
+    /// Where the outcome is recorded.
+    pub written: Written,
+    /// The report's sequence number in `written`.
+    pub number: u64,
+}
+
+impl Message for Report {
+    type Result = ();
+}
+
+/// The reporter's address. Without an API server, reports are discarded.
+#[derive(Clone)]
+pub struct Reporter {
+    address: Option<Address<Writer>>,
+}
+
+impl Reporter {
+    /// Writes through this API.
+    pub fn start(pods: Option<Arc<dyn Pods>>) -> Self {
+        let address = pods.map(|pods| {
+            let limits = Limits { mailbox: 4096, ..Limits::default() };
+            actor::spawn("status reporter", move || Writer { pods: pods.clone(), slots: HashMap::new() }, limits)
+        });
+        Self { address }
+    }
+
+    /// Queues a report. It replaces an earlier one for the same Pod that has not been written yet.
+    pub fn send(&self, report: Report) {
+        let Some(address) = &self.address else { return };
+        let (written, number) = (report.written.clone(), report.number);
+        if let Err(error) = address.try_send(report) {
+            // The next sync finds that the API server has an older status, and reports again.
+            written.settle(number, None);
+            tracing::warn!(%error, "failed to queue status report");
+        }
+    }
+}
+
+/// The actor.
+struct Writer {
+    pods: Arc<dyn Pods>,
+    slots: HashMap<String, Slot>,
+}
+
+/// The queue of one Pod: the report that waits while another is being written.
+#[derive(Default)]
+struct Slot {
+    waiting: Option<Report>,
+}
+
+impl Actor for Writer {
+    type Context = Context<Self>;
+}
+
+impl Handler<Report> for Writer {
+    type Result = ();
+
+    fn handle(&mut self, report: Report, ctx: &mut Context<Self>) {
+        let uid = report.target.uid.clone();
+        match self.slots.get_mut(&uid) {
+            Some(slot) => {
+                let delete = report.delete || slot.waiting.as_ref().is_some_and(|waiting| waiting.delete);
+                slot.waiting = Some(Report { delete, ..report });
+            }
+            None => {
+                self.slots.insert(uid, Slot::default());
+                self.write(report, ctx);
+            }
+        }
+    }
+}
+
+impl Writer {
+    fn write(&mut self, report: Report, ctx: &mut Context<Self>) {
+        let (pods, span) = (self.pods.clone(), report.span.clone());
+        let done = write_until_done(pods, report).instrument(span).into_actor(self);
+        ctx.spawn(done.map(|uid, writer, ctx| match writer.slots.get_mut(&uid).and_then(|slot| slot.waiting.take()) {
+            Some(next) => writer.write(next, ctx),
+            None => {
+                writer.slots.remove(&uid);
+            }
+        }));
+    }
+}
+
+/// Retries until the API server accepts the status or rejects it for good.
+async fn write_until_done(pods: Arc<dyn Pods>, report: Report) -> String {
+    let revision = try_until_done(&*pods, &report).await;
+    report.written.settle(report.number, revision);
+    report.target.uid
+}
+
+/// Returns the revision of the write, if it succeeded.
+async fn try_until_done(pods: &dyn Pods, report: &Report) -> Option<i64> {
+    let mut pause = Duration::from_millis(100);
+    loop {
+        match write_once(pods, report).await {
+            Ok(revision) => return Some(revision),
+            // A Pod that was deleted or replaced needs no status.
+            Err(Error::NotFound(_)) => return None,
+            Err(Error::Conflict(error)) if error.contains("UID") => return None,
+            Err(Error::Refused(error)) => {
+                tracing::error!(error, pod = report.target.name, "API server rejected Pod status");
+                return None;
+            }
+            Err(error) => {
+                tracing::info!(%error, pod = report.target.name, "failed to update Pod status; retrying");
+            }
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(Duration::from_secs(5));
+    }
+}
+
+async fn write_once(pods: &dyn Pods, report: &Report) -> Result<i64> {
+    let Target { namespace, name, uid } = &report.target;
+    let written = pods.patch_status(namespace, name, patch(uid, &report.status)).await;
+    // A terminated Pod is deleted even if its last status was rejected.
+    if report.delete && matches!(written, Ok(_) | Err(Error::Refused(_))) {
+        pods.delete_now(namespace, name, uid).await?;
+    }
+    let version = written?.metadata.resource_version.unwrap_or_default();
+    Ok(version.parse().unwrap_or_default())
+}
+
+/// A strategic merge patch of the fields that the kubelet owns. Those that the status lacks are removed.
+fn patch(uid: &str, status: &PodStatus) -> Value {
+    let mut body = json!({
+        "phase": status.phase,
+        "reason": status.reason,
+        "message": status.message,
+        "startTime": status.start_time,
+        "hostIP": status.host_ip,
+        "hostIPs": status.host_ips,
+        "podIP": status.pod_ip,
+        "podIPs": status.pod_ips,
+        "containerStatuses": status.container_statuses,
+        "initContainerStatuses": status.init_container_statuses,
+        "ephemeralContainerStatuses": status.ephemeral_container_statuses,
+        "observedGeneration": status.observed_generation,
+        "qosClass": status.qos_class,
+    });
+    let conditions = status.conditions.as_deref().unwrap_or_default();
+    if let Value::Object(fields) = &mut body {
+        // These need no explicit removal, because only the kubelet sets them.
+        let optional = ["qosClass", "startTime", "hostIP", "hostIPs", "observedGeneration"];
+        fields.retain(|key, value| !value.is_null() || !optional.contains(&key.as_str()));
+        // These lists are merged by address, so an old entry would remain.
+        for addresses in ["hostIPs", "podIPs"] {
+            if let Some(Value::Array(list)) = fields.get_mut(addresses) {
+                list.push(json!({"$patch": "replace"}));
+            }
+        }
+        // Conditions of other components keep their position and are not written.
+        let ours = conditions.iter().filter(|one| is_ours(one) || is_our_disruption(one)).map(condition);
+        // Only a Pod whose spec has changed can have had a resize.
+        let was_changed = status.observed_generation.is_some_and(|generation| generation > 1);
+        let finished = RESIZE.iter().filter(|type_| was_changed && !conditions.iter().any(|one| one.type_ == **type_));
+        let deletions = finished.map(|type_| json!({"type": type_, "$patch": "delete"}));
+        fields.insert("conditions".into(), ours.chain(deletions).collect());
+        let order: Value = conditions.iter().map(|condition| json!({"type": condition.type_})).collect();
+        fields.insert("$setElementOrder/conditions".into(), order);
+    }
+    json!({"metadata": {"uid": uid}, "status": body})
+}
+
+fn condition(condition: &PodCondition) -> Value {
+    json!({
+        "type": condition.type_,
+        "status": condition.status,
+        "reason": condition.reason,
+        "message": condition.message,
+        "lastProbeTime": condition.last_probe_time,
+        "lastTransitionTime": condition.last_transition_time,
+        "observedGeneration": condition.observed_generation,
+    })
+}
+
+impl std::fmt::Debug for Reporter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reporter").field("address", &self.address).finish()
+    }
+}

@@ -1,0 +1,252 @@
+//! Executes a plan: sets up the sandbox, volumes and containers, and applies backoff.
+
+use super::sync::Next;
+use super::tracker::{Failures, observe};
+use crate::blocking;
+use crate::cri::state::{PodState, Stage};
+use crate::error::Result;
+use crate::host::Host;
+use crate::pod::backoff::{Backoffs, go_duration};
+use crate::pod::failure::{StartError, StartFailure};
+use crate::pod::images::Pulls;
+use crate::pod::plan::Plan;
+use crate::pod::runtime::sandbox::{self, Sandbox};
+use crate::pod::runtime::{kill, restart_all, start};
+use crate::pod::spec::{dns, env, image_volumes};
+use crate::pod::view::{self, Role, spec};
+use crate::volumes::Volumes;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::jiff::Timestamp;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The interval between back-off events of one container.
+const BACKOFF_EVENT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What containers need in order to start.
+type Prepared = (Sandbox, Volumes);
+
+/// Executes the plans of one Pod, and remembers its failures and backoffs.
+pub(super) struct Executor {
+    host: Arc<Host>,
+    restarts: Backoffs,
+    pulls: Pulls,
+    pub(super) failures: Failures,
+    /// When each container's last back-off event was recorded.
+    backoff_events: HashMap<String, Instant>,
+}
+
+impl Executor {
+    pub(super) fn new(host: Arc<Host>) -> Self {
+        Self {
+            restarts: Backoffs::up_to(host.config.max_restart_backoff),
+            host,
+            pulls: Pulls::default(),
+            failures: Failures::new(),
+            backoff_events: HashMap::new(),
+        }
+    }
+
+    pub(super) fn forget_failures(&mut self, state: &PodState) {
+        self.failures.retain(|name, _| state.latest(name).is_none_or(|run| run.stage != Stage::Running));
+    }
+
+    /// Removes the containers that are in backoff from a plan.
+    pub(super) fn apply_backoff(&mut self, pod: &Pod, state: &PodState, plan: &mut Plan, next: &mut Next) {
+        let mut waits = |container: &Container| {
+            // A container that must be killed first is checked after it has exited.
+            if state.latest(&container.name).is_some_and(|run| run.stage == Stage::Running) {
+                return false;
+            }
+            let Some(StartError { failure, retry }) = self.backoff(pod, container, state) else { return false };
+            self.failures.insert(container.name.clone(), failure);
+            next.sooner(retry + Duration::from_millis(20));
+            true
+        };
+        plan.start.retain(|index| !waits(&spec(pod).containers[*index]));
+        plan.start_init.retain(|index| !waits(&view::init_containers(pod)[*index]));
+    }
+
+    /// The first half of a plan: stops containers and sets up the sandbox. Returns `None` if nothing is to be started.
+    pub(super) async fn prepare(
+        &mut self,
+        pod: &Arc<Pod>,
+        plan: &mut Plan,
+        state: &mut PodState,
+        next: &mut Next,
+    ) -> Result<Option<Prepared>> {
+        let host = self.host.clone();
+        if !plan.remove.is_empty() {
+            self.failures.clear();
+            next.sooner(Duration::ZERO);
+            restart_all::reset(&host, pod, state, &plan.remove).await?;
+            return Ok(None);
+        }
+        if plan.kill_pod {
+            if plan.create_sandbox.is_some() && !state.sandboxes.is_empty() {
+                let message = "Pod sandbox changed, it will be killed and re-created.";
+                host.api.events.pod(pod, None, false, "SandboxChanged", message.into());
+            }
+            kill::pod(&host, pod, state, None).await?;
+            if plan.create_sandbox.is_none() {
+                return Ok(None);
+            }
+        }
+        let ip = state.ips().first().cloned().unwrap_or_default();
+        for doomed in &plan.kill {
+            let Some(run) = state.containers.iter().find(|run| run.id == doomed.id) else { continue };
+            kill::container(&host, pod, run, &ip, Some(doomed.message.clone()), doomed.reason, None).await?;
+        }
+        if !plan.kill.is_empty() {
+            *state = observe(&host, pod).await?;
+            self.apply_backoff(pod, state, plan, next);
+        }
+        if plan.start.is_empty() && plan.start_init.is_empty() && plan.start_ephemeral.is_empty() {
+            return Ok(None);
+        }
+        let prepared = match plan.create_sandbox {
+            Some(attempt) => {
+                let prepared = self.create_sandbox(pod, attempt).await?;
+                *state = observe(&host, pod).await?;
+                prepared
+            }
+            None => {
+                // Each container needs only the volumes that it mounts.
+                let volumes = host.volume_manager.available(pod).await?;
+                let id = plan.sandbox_id.clone().unwrap_or_default();
+                let attempt = state.sandboxes.first().map(|sandbox| sandbox.attempt).unwrap_or_default();
+                let config = sandbox::config(&host, pod, attempt).await?;
+                (Sandbox { config, ips: state.ips().to_vec(), id }, volumes)
+            }
+        };
+        self.write_hosts(pod, &prepared.0.ips).await?;
+        Ok(Some(prepared))
+    }
+
+    /// The second half of a plan. A container that fails to start is recorded in `failures`.
+    pub(super) async fn start_containers(
+        &mut self,
+        pod: &Pod,
+        plan: &Plan,
+        (sandbox, volumes): Prepared,
+        state: &PodState,
+        next: &mut Next,
+    ) {
+        let ephemeral = view::ephemeral_containers(pod);
+        for index in &plan.start_ephemeral {
+            self.start(pod, (Role::Ephemeral, &ephemeral[*index]), &sandbox, state, &volumes, next).await;
+        }
+        for index in &plan.start_init {
+            let container = &view::init_containers(pod)[*index];
+            let started = self.start(pod, (Role::Init, container), &sandbox, state, &volumes, next).await;
+            // A later one waits for this one; sidecars restart on their own.
+            if !started && !view::is_sidecar(container) {
+                return;
+            }
+        }
+        for index in &plan.start {
+            let container = &spec(pod).containers[*index];
+            self.start(pod, (Role::Regular, container), &sandbox, state, &volumes, next).await;
+        }
+    }
+
+    /// Starts a container, and returns whether that succeeded.
+    async fn start(
+        &mut self,
+        pod: &Pod,
+        (role, container): (Role, &Container),
+        sandbox: &Sandbox,
+        state: &PodState,
+        volumes: &Volumes,
+        next: &mut Next,
+    ) -> bool {
+        if let Some(end) = last_exit(container, state) {
+            self.restarts.next(&backoff_key(container), end);
+        }
+        match start::start(&self.host, pod, (role, container), sandbox, state, volumes, &mut self.pulls).await {
+            Ok(()) => {
+                self.failures.remove(&container.name);
+                true
+            }
+            Err(StartError { failure, retry }) => {
+                self.failures.insert(container.name.clone(), failure);
+                next.sooner(retry + Duration::from_millis(20));
+                false
+            }
+        }
+    }
+
+    /// The error to report while a container is in restart or pull backoff.
+    fn backoff(&mut self, pod: &Pod, container: &Container, state: &PodState) -> Option<StartError> {
+        let now = Timestamp::now();
+        let is_reported =
+            self.backoff_events.get(&container.name).is_some_and(|at| at.elapsed() < BACKOFF_EVENT_INTERVAL);
+        let refused = self.backoff_at(pod, container, state, now, is_reported)?;
+        if !is_reported {
+            self.backoff_events.insert(container.name.clone(), Instant::now());
+        }
+        Some(refused)
+    }
+
+    fn backoff_at(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        state: &PodState,
+        now: Timestamp,
+        is_reported: bool,
+    ) -> Option<StartError> {
+        if let Some(end) = last_exit(container, state)
+            && let Err(not_yet) = self.restarts.check(&backoff_key(container), end, now)
+        {
+            let place = view::formatted(pod);
+            if !is_reported {
+                let event = format!("Back-off restarting failed container {} in pod {place}", container.name);
+                self.host.api.events.pod(pod, Some(&container.name), true, "BackOff", event);
+            }
+            let pause = go_duration(not_yet.pause);
+            let message = format!("back-off {pause} restarting failed container={} pod={place}", container.name);
+            let failure = StartFailure { reason: "CrashLoopBackOff".into(), message };
+            return Some(StartError { failure, retry: not_yet.left });
+        }
+        let volumes = image_volumes::to_pull(pod, container);
+        volumes.iter().chain([container]).find_map(|image| self.host.puller.pause(pod, image, &self.pulls, is_reported))
+    }
+
+    /// Creates the sandbox once all volumes are ready. The sources of environment variables are fetched meanwhile.
+    async fn create_sandbox(&self, pod: &Arc<Pod>, attempt: u32) -> Result<Prepared> {
+        let host = &self.host;
+        let (node, starting) = (host.clone(), pod.clone());
+        crate::blocking::run(move || node.cgroups.make(&starting)).await?;
+        let sandbox = async {
+            let volumes = host.volume_manager.all(pod).await?;
+            Ok((sandbox::create(host, pod, attempt).await?, volumes))
+        };
+        let environment = async {
+            env::warm(pod, &*host.api.objects).await;
+            Ok(())
+        };
+        tokio::try_join!(sandbox, environment).map(|(prepared, ())| prepared)
+    }
+
+    async fn write_hosts(&self, pod: &Arc<Pod>, ips: &[String]) -> Result<()> {
+        let (hostname, domain) = self.host.resolver.hostname(pod)?;
+        let (root, pod, ips) = (self.host.volumes.clone(), pod.clone(), ips.to_vec());
+        blocking::run(move || {
+            root.make_pod_dirs(view::uid(&pod))?;
+            dns::write_hosts(&root.hosts_file(view::uid(&pod)), &pod, &ips, &hostname, &domain)
+        })
+        .await
+    }
+}
+
+/// When the container last exited.
+fn last_exit(container: &Container, state: &PodState) -> Option<Timestamp> {
+    let ended = state.containers.iter().find(|run| run.name == container.name && run.stage == Stage::Exited)?;
+    Timestamp::from_nanosecond(i128::from(ended.finished_at)).ok()
+}
+
+fn backoff_key(container: &Container) -> String {
+    format!("{}_{:x}", container.name, crate::cri::names::container_hash(container))
+}

@@ -1,0 +1,79 @@
+//! Terminates a Pod and removes it from the node.
+
+use super::sync::{Next, PodSyncer, WorkerState};
+use super::tracker::{SyncContext, observe};
+use crate::blocking;
+use crate::cri::state::PodState;
+use crate::error::{Error, Result};
+use crate::host::Host;
+use crate::pod::desired::Desired;
+use crate::pod::runtime::{gc, kill};
+use crate::pod::view;
+use crate::probe::{self, Watchers};
+use tokio::sync::watch;
+use tracing::Instrument as _;
+
+impl PodSyncer {
+    /// Terminates a Pod that was deleted or has finished.
+    pub(super) async fn stop(&mut self, desired: &Desired, on_probe: &probe::Report) -> Result<Next> {
+        let pod = &desired.pod;
+        let host = self.host.clone();
+        if self.state != WorkerState::Stopped {
+            self.state = WorkerState::Stopping;
+            let given = SyncContext { desired, failures: &self.executor.failures, stopping: true, on_probe };
+            let state = observe(&host, pod).await?;
+            if state.alive().next().is_some() || state.sandboxes.iter().any(|sandbox| sandbox.ready) {
+                let span = self.tracker.trace.span(pod);
+                self.tracker.update(given, &state);
+                let work = kill_all(&host, self.desired.clone(), desired.clone(), &state).instrument(span);
+                self.tracker.during(given, &state, work).await?;
+            }
+            let state = observe(&host, pod).await?;
+            if state.alive().next().is_some() {
+                return Err(Error::Pod("containers still run after they were stopped".into()));
+            }
+            self.tracker.watchers = Watchers::default();
+            if desired.rejected.is_none() {
+                self.tracker.report(desired, self.tracker.status(given, &state));
+            }
+            host.stats.forget_probes(view::uid(pod));
+            host.volume_manager.tear_down(view::uid(pod)).await?;
+            let (node, stopped) = (host.clone(), pod.clone());
+            blocking::run(move || node.cgroups.remove(&stopped)).await?;
+            self.state = WorkerState::Stopped;
+        }
+        // A finished Pod keeps its logs until it is deleted, unless it was evicted to free the node's resources.
+        if desired.must_stop() || desired.evicted.is_some() {
+            gc::remove_pod(&host, pod, &observe(&host, pod).await?).await?;
+        }
+        if !desired.must_stop() {
+            return Ok(Next::default());
+        }
+        if !desired.gone {
+            self.tracker.report_removal(desired);
+        }
+        Ok(Next { after: None, finished: true })
+    }
+}
+
+/// Stops all containers, and starts over with less time if the grace period is shortened meanwhile.
+async fn kill_all(
+    host: &Host,
+    mut updates: watch::Receiver<Desired>,
+    mut desired: Desired,
+    state: &PodState,
+) -> Result<()> {
+    // The sidecars of a finished Pod get the grace period of its spec.
+    let mut grace = desired.grace();
+    loop {
+        let shorter = updates.wait_for(|newer| newer.grace() < grace);
+        tokio::select! {
+            outcome = kill::pod(host, &desired.pod, state, Some(grace)) => return outcome,
+            newer = shorter => {
+                let Ok(newer) = newer else { return Err(Error::Cancelled) };
+                grace = newer.grace();
+                desired = newer.clone();
+            }
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! The sync loop of a Pod: observe, plan, execute, report.
+//!
+//! A [`PodSyncer`] belongs to one worker. [`PodSyncer::sync`] is cancellation safe, because the next sync continues
+//! from the runtime's state.
+
+use super::deadline;
+use super::executor::Executor;
+use super::tracker::{PodFailure, StatusTracker, SyncContext, observe};
+use crate::cri::state::PodState;
+use crate::error::Result;
+use crate::host::Host;
+use crate::pod::plan::resize;
+use crate::pod::plan::{self, Plan};
+use crate::pod::runtime::gc;
+use crate::pod::runtime::resizer::Resizer;
+use crate::pod::view;
+use crate::probe::{self, Results, Watchers};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::jiff::Timestamp;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tracing::Instrument as _;
+
+#[doc(hidden)]
+pub use {crate::pod::desired::Desired, PodSyncer as Life};
+
+/// The lifecycle stage of a Pod on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WorkerState {
+    Running,
+    Stopping,
+    Stopped,
+}
+
+/// What the worker is to do next.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Next {
+    /// Sync again after this time at the latest.
+    pub after: Option<Duration>,
+    /// Nothing of the Pod is left on the node.
+    pub finished: bool,
+}
+
+impl Next {
+    const AT_ONCE: Self = Self { after: Some(Duration::ZERO), finished: false };
+
+    pub(super) fn sooner(&mut self, after: Duration) {
+        self.after = Some(self.after.map_or(after, |known| known.min(after)));
+    }
+}
+
+/// The longest pause after a failed sync.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+const RESIZE_RETRY: Duration = Duration::from_secs(5);
+/// The bounds of the polling interval for an init container that has just started. The interval grows with its age.
+const SOON: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(250));
+/// Beyond this age, the exit of an init container is left to the PLEG.
+const FRESH: Duration = Duration::from_secs(5);
+
+/// Syncs one Pod.
+pub struct PodSyncer {
+    pub(super) host: Arc<Host>,
+    pub(super) desired: watch::Receiver<Desired>,
+    pub(super) state: WorkerState,
+    pub(super) executor: Executor,
+    pub(super) tracker: StatusTracker,
+    resizer: Resizer,
+    failed_syncs: u32,
+}
+
+impl PodSyncer {
+    /// The Pod is new to this process, but may already have containers in the runtime.
+    pub fn new(host: Arc<Host>, desired: watch::Receiver<Desired>) -> Self {
+        let tracker = StatusTracker::new(host.clone(), &desired.borrow());
+        Self {
+            executor: Executor::new(host.clone()),
+            tracker,
+            resizer: Resizer::default(),
+            host,
+            desired,
+            state: WorkerState::Running,
+            failed_syncs: 0,
+        }
+    }
+
+    /// Where the worker publishes probe results and wake-ups that arrive during a sync.
+    pub(super) fn updates(&self) -> watch::Sender<Results> {
+        self.tracker.probes.clone()
+    }
+
+    /// The probe tasks, for the worker to adjust.
+    pub fn watchers(&mut self) -> &mut Watchers {
+        &mut self.tracker.watchers
+    }
+
+    /// Runs one sync.
+    pub async fn sync(&mut self, results: &Results, on_probe: &probe::Report) -> Next {
+        self.tracker.probes.send_replace(results.clone());
+        let desired = self.desired.borrow_and_update().clone();
+        self.tracker.trace.see(&desired.cause);
+        let outcome = if desired.must_stop() || self.state != WorkerState::Running {
+            self.stop(&desired, on_probe).await
+        } else {
+            let mut interrupt = self.desired.clone();
+            let expiry = deadline::expiry(self.desired.clone(), self.start_time());
+            tokio::select! {
+                biased;
+                outcome = self.run(&desired, on_probe) => outcome,
+                _ = interrupt.wait_for(|newer| newer.must_stop() || newer.evicted.is_some()) => Ok(Next::AT_ONCE),
+                () = expiry => Ok(Next::AT_ONCE),
+            }
+        };
+        self.tracker.trace.settle(outcome.as_ref().err());
+        match outcome {
+            Ok(mut next) => {
+                self.failed_syncs = 0;
+                next.sooner(self.host.config.sync_period);
+                next
+            }
+            Err(error) => {
+                let pause =
+                    Duration::from_millis(500).saturating_mul(1 << self.failed_syncs.min(6)).min(MAX_RETRY_DELAY);
+                self.failed_syncs += 1;
+                tracing::info!(pod = view::formatted(&desired.pod), %error, "failed to sync Pod; retrying");
+                Next { after: Some(pause), finished: false }
+            }
+        }
+    }
+
+    /// Syncs a Pod that should be running.
+    async fn run(&mut self, desired: &Desired, on_probe: &probe::Report) -> Result<Next> {
+        let pod = &desired.pod;
+        let failures = Default::default();
+        let given = SyncContext { desired, failures: &failures, stopping: false, on_probe };
+        if let Some((reason, message)) = &desired.rejected {
+            self.reject(given, reason, message);
+            return Ok(Next::AT_ONCE);
+        }
+        if view::is_terminal_phase(self.tracker.previous.phase.as_deref().unwrap_or_default()) {
+            // It finished before this kubelet started.
+            self.state = WorkerState::Stopping;
+            return Ok(Next::AT_ONCE);
+        }
+        if let Some(failure) = self.failure(desired) {
+            self.host.api.events.pod(pod, None, desired.evicted.is_some(), failure.reason, failure.message.clone());
+            (self.tracker.failure, self.state) = (Some(failure), WorkerState::Stopping);
+            return Ok(Next::AT_ONCE);
+        }
+        let mut state = observe(&self.host, pod).await?;
+        let mut next = Next { after: deadline::remaining(pod, self.start_time()), finished: false };
+        self.resize(pod, &mut state, &mut next).await?;
+        let mut plan = plan::plan(pod, &state, &self.tracker.probes.borrow());
+        self.executor.apply_backoff(pod, &state, &mut plan, &mut next);
+        let failures = self.executor.failures.clone();
+        let given = SyncContext { failures: &failures, ..given };
+        let status = self.tracker.status(given, &state);
+        if view::is_terminal_phase(status.phase.as_deref().unwrap_or_default()) {
+            self.tracker.report(desired, status);
+            self.state = WorkerState::Stopping;
+            return Ok(Next::AT_ONCE);
+        }
+        if has_work(&plan, &state) {
+            self.tracker.report(desired, status);
+            let executed = self.execute(given, plan, state, &mut next).await;
+            state = observe(&self.host, pod).await?;
+            self.tracker.update(SyncContext { failures: &self.executor.failures, ..given }, &state);
+            gc::old_attempts(&self.host, pod, &state).await?;
+            executed?;
+        } else {
+            self.executor.forget_failures(&state);
+            self.tracker.update(SyncContext { failures: &self.executor.failures, ..given }, &state);
+            self.host.volume_manager.refresh(pod).await?;
+        }
+        if let Some(age) = init_age(pod, &state) {
+            next.sooner((age / 4).clamp(SOON.0, SOON.1));
+        }
+        Ok(next)
+    }
+
+    /// Executes a plan, and keeps the status current meanwhile.
+    async fn execute(
+        &mut self,
+        given: SyncContext<'_>,
+        mut plan: Plan,
+        mut state: PodState,
+        next: &mut Next,
+    ) -> Result<()> {
+        let pod = &given.desired.pod;
+        let (span, before) = (self.tracker.trace.span(pod), state.clone());
+        let prepare = self.executor.prepare(pod, &mut plan, &mut state, next).instrument(span.clone());
+        let Some(prepared) = self.tracker.during(given, &before, prepare).await? else { return Ok(()) };
+        // Network policies apply only once the Pod's address is reported, so that must not wait for pulls or hooks.
+        self.tracker.update_unless_terminal(given, &state);
+        let start = self.executor.start_containers(pod, &plan, prepared, &state, next).instrument(span);
+        self.tracker.during(given, &state, start).await;
+        Ok(())
+    }
+
+    /// Applies a granted resize. A failure is reported and retried, and holds up nothing else.
+    async fn resize(&mut self, pod: &Arc<Pod>, state: &mut PodState, next: &mut Next) -> Result<()> {
+        let error = self.resizer.apply(&self.host, pod, state).await.err().map(|error| error.to_string());
+        if let Some(error) = &error {
+            next.sooner(RESIZE_RETRY);
+            if self.tracker.resize_error.is_none() {
+                self.host.api.events.pod(pod, None, true, "ResizeError", format!("Pod resize error: {error}"));
+            }
+        }
+        self.tracker.resize_error = error;
+        if !resize::outdated_containers(pod, state).is_empty() {
+            *state = observe(&self.host, pod).await?;
+        }
+        Ok(())
+    }
+
+    /// Why the Pod must be stopped although its containers could keep running.
+    fn failure(&self, desired: &Desired) -> Option<PodFailure> {
+        if let Some(eviction) = &desired.evicted {
+            return Some(PodFailure { reason: "Evicted", message: eviction.message.clone() });
+        }
+        let message = "Pod was active on the node longer than the specified deadline".to_owned();
+        let is_over = deadline::remaining(&desired.pod, self.start_time())?.is_zero();
+        is_over.then_some(PodFailure { reason: "DeadlineExceeded", message })
+    }
+
+    fn start_time(&self) -> Timestamp {
+        self.tracker.previous.start_time.as_ref().map_or_else(Timestamp::now, |time| time.0)
+    }
+
+    /// Fails a Pod that was not admitted. It never ran here, so it has no container statuses.
+    fn reject(&mut self, given: SyncContext<'_>, reason: &str, message: &str) {
+        let PodStatus { start_time, qos_class, observed_generation, .. } =
+            self.tracker.status(given, &PodState::default());
+        self.host.api.events.pod(&given.desired.pod, None, true, intern(reason), message.to_owned());
+        let status = PodStatus {
+            phase: Some("Failed".into()),
+            reason: Some(reason.to_owned()),
+            message: Some(format!("Pod was rejected: {message}")),
+            start_time,
+            qos_class,
+            observed_generation,
+            ..PodStatus::default()
+        };
+        self.tracker.report(given.desired, status);
+        self.state = WorkerState::Stopping;
+    }
+}
+
+fn has_work(plan: &Plan, state: &PodState) -> bool {
+    plan.create_sandbox.is_some()
+        || !(plan.kill.is_empty()
+            && plan.remove.is_empty()
+            && plan.start_ephemeral.is_empty()
+            && plan.start_init.is_empty()
+            && plan.start.is_empty())
+        || (plan.kill_pod && state.alive().next().is_some())
+}
+
+/// The time since an init container last started or exited, while that is short. Polling then starts the next container
+/// sooner than the PLEG would.
+fn init_age(pod: &Pod, state: &PodState) -> Option<Duration> {
+    if crate::pod::plan::restart::is_initialized(pod, state) {
+        return None;
+    }
+    let now = Timestamp::now().as_nanosecond();
+    let runs = view::init_containers(pod).iter().filter_map(|one| state.active(&one.name));
+    let ages = runs.map(|run| now - i128::from(run.started_at.max(run.finished_at)));
+    let youngest = ages.map(|age| Duration::from_nanos(u64::try_from(age).unwrap_or_default())).min()?;
+    (youngest < FRESH).then_some(youngest)
+}
+
+/// Events need static reasons. Those of rejections are few, but may contain the name of one of the Node's resources.
+fn intern(reason: &str) -> &'static str {
+    static REASONS: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let mut reasons = REASONS.lock();
+    let interned = reasons.get(reason).copied().unwrap_or_else(|| String::leak(reason.to_owned()));
+    reasons.insert(interned);
+    interned
+}
+
+impl std::fmt::Debug for PodSyncer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PodSyncer")
+            .field("state", &self.state)
+            .field("failed_syncs", &self.failed_syncs)
+            .finish_non_exhaustive()
+    }
+}

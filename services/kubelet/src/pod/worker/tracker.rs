@@ -1,0 +1,209 @@
+//! Keeps the reported status of one Pod true: after each step of a sync, and while a step takes long.
+
+use super::trace::Trace;
+use crate::blocking;
+use crate::cri::state::{PodState, Stage};
+use crate::error::Result;
+use crate::host::Host;
+use crate::pod::desired::Desired;
+use crate::pod::failure::StartFailure;
+use crate::pod::spec::termination;
+use crate::pod::status::conditions;
+use crate::pod::status::reporter::{Report, Target};
+use crate::pod::status::written::Written;
+use crate::pod::status::{self, Inputs};
+use crate::pod::view;
+use crate::probe::{self, Results, Watchers};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::jiff::Timestamp;
+use std::collections::HashMap;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Why containers could not be started, by name.
+pub(super) type Failures = HashMap<String, StartFailure>;
+
+/// What a status depends on besides the runtime and the probes.
+#[derive(Clone, Copy)]
+pub(super) struct SyncContext<'a> {
+    pub(super) desired: &'a Desired,
+    pub(super) failures: &'a Failures,
+    /// The Pod will not run again.
+    pub(super) stopping: bool,
+    pub(super) on_probe: &'a probe::Report,
+}
+
+pub(super) struct StatusTracker {
+    host: Arc<Host>,
+    pub(super) previous: PodStatus,
+    pub(super) trace: Trace,
+    pub(super) watchers: Watchers,
+    /// The latest probe results. The worker also signals changes in the runtime through it.
+    pub(super) probes: watch::Sender<Results>,
+    /// Why the kubelet is stopping the Pod. It then ends as Failed, whatever its containers exit with.
+    pub(super) failure: Option<PodFailure>,
+    /// Why the last attempt to resize the Pod failed.
+    pub(super) resize_error: Option<String>,
+    /// Where the last status went. A mirror Pod that was created again needs it too.
+    reported_to: Option<Target>,
+    written: Written,
+}
+
+pub(super) struct PodFailure {
+    pub(super) reason: &'static str,
+    pub(super) message: String,
+}
+
+impl StatusTracker {
+    pub(super) fn new(host: Arc<Host>, desired: &Desired) -> Self {
+        let previous = desired.mirror.as_ref().unwrap_or(&desired.pod).status.clone().unwrap_or_default();
+        Self {
+            trace: Trace::new(&previous, host.config.trace_window),
+            watchers: Watchers::observed_by(host.stats.probe_observer()),
+            probes: watch::Sender::default(),
+            failure: None,
+            reported_to: Target::of(desired),
+            resize_error: None,
+            written: Written::default(),
+            previous,
+            host,
+        }
+    }
+
+    pub(super) fn status(&self, given: SyncContext<'_>, state: &PodState) -> PodStatus {
+        // A Job replaces a Failed Pod at once, so the phase waits until the containers have stopped.
+        let failed = self.failure.as_ref().filter(|_| state.alive().next().is_none()).map(|failure| PodStatus {
+            phase: Some("Failed".into()),
+            reason: Some(failure.reason.into()),
+            message: Some(failure.message.clone()),
+            ..self.previous.clone()
+        });
+        let probes = self.probes.borrow();
+        let inputs = Inputs {
+            pod: &given.desired.pod,
+            state,
+            previous: failed.as_ref().unwrap_or(&self.previous),
+            failures: given.failures,
+            probes: &probes,
+            terminal: given.stopping,
+            node_ips: &self.host.machine.ips,
+            runtime_name: &self.host.cri.identity().name,
+            now: Timestamp::now(),
+        };
+        let mut status = status::generate(&inputs);
+        if let Some(eviction) = given.desired.evicted.as_ref().filter(|eviction| eviction.is_disruption)
+            && status.reason.as_deref() == Some("Evicted")
+        {
+            conditions::mark_disrupted(&inputs, &mut status, &eviction.message);
+        }
+        if !given.stopping {
+            let resize =
+                conditions::of_resize(&inputs, given.desired.resize_pending.as_ref(), self.resize_error.as_deref());
+            status.conditions.get_or_insert_default().extend(resize);
+        }
+        status
+    }
+
+    /// Reports the status, and starts and stops probes to match.
+    pub(super) fn update(&mut self, given: SyncContext<'_>, state: &PodState) {
+        self.report(given.desired, self.status(given, state));
+        let (cri, events) = (&self.host.cri, &self.host.api.events);
+        let results = self.probes.borrow();
+        self.watchers.adjust(&given.desired.pod, state, &results, given.stopping, cri, events, given.on_probe);
+    }
+
+    /// For the middle of a sync: a terminal phase is final, and the sync may be about to restart what it stopped.
+    pub(super) fn update_unless_terminal(&mut self, given: SyncContext<'_>, state: &PodState) {
+        if !view::is_terminal_phase(self.status(given, state).phase.as_deref().unwrap_or_default()) {
+            self.update(given, state);
+        }
+    }
+
+    /// Runs `work`, and meanwhile reports probe results and exits of the containers in `before`.
+    ///
+    /// Containers that `work` starts are left out, since they are not ready before their postStart hook has finished.
+    pub(super) async fn during<T>(
+        &mut self,
+        given: SyncContext<'_>,
+        before: &PodState,
+        work: impl Future<Output = T>,
+    ) -> T {
+        if before.alive().next().is_none() {
+            return work.await;
+        }
+        let follow = async {
+            let mut changes = self.probes.subscribe();
+            self.update_unless_terminal(given, before);
+            while changes.changed().await.is_ok() {
+                let Ok(mut state) = observe(&self.host, &given.desired.pod).await else { continue };
+                state.sandboxes.retain(|sandbox| before.sandboxes.iter().any(|known| known.id == sandbox.id));
+                state.containers.retain(|run| before.containers.iter().any(|known| known.id == run.id));
+                self.update_unless_terminal(given, &state);
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            outcome = work => outcome,
+            never = follow => never,
+        }
+    }
+
+    /// Reports a status, unless the API server has it already.
+    pub(super) fn report(&mut self, desired: &Desired, status: PodStatus) {
+        let known = desired.mirror.as_ref().unwrap_or(&desired.pod);
+        let diverged = self.written.is_in(revision(known))
+            && known.status.as_ref().is_some_and(|known| differs(&self.previous, known));
+        if status == self.previous && !diverged && self.reported_to == Target::of(desired) {
+            return;
+        }
+        let span = self.trace.span(&desired.pod);
+        self.trace.note(&status);
+        self.previous = status;
+        self.send(desired, span, false);
+    }
+
+    /// Writes the last status once more, and then deletes the Pod from the API.
+    pub(super) fn report_removal(&mut self, desired: &Desired) {
+        let span = self.trace.span(&desired.pod);
+        self.send(desired, span, true);
+    }
+
+    fn send(&mut self, desired: &Desired, span: tracing::Span, delete: bool) {
+        self.reported_to = Target::of(desired);
+        let Some(target) = self.reported_to.clone() else { return };
+        let (written, number) = (self.written.clone(), self.written.next());
+        self.host.reporter.send(Report { target, status: self.previous.clone(), span, delete, written, number });
+    }
+}
+
+/// The Pod's state in the runtime, with the termination messages of its containers.
+pub(super) async fn observe(host: &Host, pod: &Pod) -> Result<PodState> {
+    let mut state = host.cri.pod_state(view::uid(pod)).await?;
+    if !state.containers.iter().any(|run| run.stage == Stage::Exited) {
+        return Ok(state);
+    }
+    let dir = host.volumes.pod_dir(view::uid(pod));
+    blocking::run(move || {
+        termination::enrich(&mut state, &dir);
+        Ok(state)
+    })
+    .await
+}
+
+fn revision(pod: &Pod) -> i64 {
+    pod.metadata.resource_version.as_deref().and_then(|version| version.parse().ok()).unwrap_or_default()
+}
+
+/// Whether another client has overwritten a part of the status that the kubelet owns.
+fn differs(ours: &PodStatus, theirs: &PodStatus) -> bool {
+    let owned = |status: &PodStatus| -> Vec<(String, String)> {
+        let all = status.conditions.iter().flatten();
+        let mut owned: Vec<_> = all
+            .filter(|condition| conditions::OWNED.contains(&condition.type_.as_str()))
+            .map(|condition| (condition.type_.clone(), condition.status.clone()))
+            .collect();
+        owned.sort();
+        owned
+    };
+    ours.phase != theirs.phase || ours.pod_ip != theirs.pod_ip || owned(ours) != owned(theirs)
+}
