@@ -3,10 +3,10 @@
 use crate::pod::view::{self, spec};
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
 
-/// The annotations that said it before there were fields; static Pods may still have them.
+/// The deprecated annotation, which static Pods may still use.
 const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-/// Does the kernel confine by AppArmor?
+/// Whether AppArmor is enabled in the kernel.
 pub fn is_enabled() -> bool {
     std::path::Path::new("/sys/kernel/security/apparmor").exists()
         && std::fs::read_to_string("/sys/module/apparmor/parameters/enabled").is_ok_and(|text| text.starts_with('Y'))
@@ -31,7 +31,7 @@ fn annotated(value: &str) -> Option<AppArmorProfile> {
 
 /// Why a Pod may not run with its profiles.
 pub fn complaint(pod: &Pod, is_enabled: bool) -> Option<String> {
-    // What runs already was judged when it came.
+    // A Pod that is already running was checked when it was admitted.
     if view::phase(pod) != "Pending" && !view::phase(pod).is_empty() {
         return None;
     }
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_confined_does_not_run() {
+    fn a_profile_needs_apparmor_on_the_host() {
         let without = Some("Cannot enforce AppArmor: AppArmor is not enabled on the host".to_owned());
         for asks in [
             pod(Some("RuntimeDefault"), None, None),

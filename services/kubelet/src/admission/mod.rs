@@ -1,80 +1,119 @@
-//! May a new Pod run here? The scheduler has said so, but not of static Pods, and not with the newest view. A Pod that
-//! asks to be confined in a way that this node can't do is refused, as upstream does: it would run less confined.
+//! Admission: whether a new Pod may run on this node.
+//!
+//! The scheduler does not see static Pods or Pods with a `nodeName`, and its view may be outdated. A Pod is also rejected
+//! if the node cannot confine it as its spec requires.
 
 pub mod apparmor;
 mod host_ports;
+pub(crate) mod node;
 pub mod resize;
 pub mod sysctls;
 
 use crate::host::Allocatable;
 use crate::pod::resources::pod_request;
-use crate::pod::{security, view};
+use crate::pod::spec::security;
+use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
 use trireme_proto::runtime::v1::SupplementalGroupsPolicy;
 
-/// What of the node a Pod is judged by.
+#[doc(hidden)]
+pub use NodeCapabilities as Place;
+
+const OS: &str = "linux";
+
+/// The reason and the message of a rejection.
+pub type Rejection = (String, String);
+
+/// The capacity and capabilities of this node.
 #[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
-    /// What Pods may use.
+pub struct NodeCapabilities<'a> {
+    /// The resources available to Pods.
     pub allocatable: &'a Allocatable,
-    /// Which sysctls they may set.
+    /// The sysctls that Pods may set.
     pub sysctls: &'a sysctls::Allowlist,
-    /// The kernel confines by AppArmor.
+    /// AppArmor is enabled in the kernel.
     pub apparmor: bool,
-    /// The runtime knows `supplementalGroupsPolicy`.
+    /// The runtime supports `supplementalGroupsPolicy`.
     pub groups_policy: bool,
 }
 
-/// Reason and message of a refusal.
-pub fn verdict(pod: &Pod, others: &[Arc<Pod>], place: Place<'_>) -> Option<(String, String)> {
-    if view::is_terminal_phase(view::phase(pod)) || pod.metadata.deletion_timestamp.is_some() {
+/// Why the Pod cannot run beside `others`, as far as that can be decided without the Node object.
+pub fn verdict(pod: &Pod, others: &[Arc<Pod>], place: NodeCapabilities<'_>) -> Option<Rejection> {
+    if is_finishing(pod) {
         return None;
     }
-    not_confined(pod, place).or_else(|| no_room(pod, others, place.allocatable))
+    let rejection = check_confinement(pod, place);
+    if rejection.is_some() || !is_new(pod) {
+        return rejection;
+    }
+    check_os(pod).or_else(|| check_fit(pod, others, place.allocatable))
 }
 
-/// A Pod may not get less confinement than it asks for. Static Pods neither.
-fn not_confined(pod: &Pod, place: Place<'_>) -> Option<(String, String)> {
-    let refusal = |reason: &str, message| Some((reason.to_owned(), message));
+/// Whether the Pod has yet to be admitted. One with a start time was admitted before the kubelet restarted.
+pub(crate) fn is_new(pod: &Pod) -> bool {
+    !is_finishing(pod) && pod.status.as_ref().is_none_or(|status| status.start_time.is_none())
+}
+
+fn is_finishing(pod: &Pod) -> bool {
+    view::is_terminal_phase(view::phase(pod)) || pod.metadata.deletion_timestamp.is_some()
+}
+
+fn reject(reason: &str, message: impl Into<String>) -> Option<Rejection> {
+    Some((reason.to_owned(), message.into()))
+}
+
+fn check_confinement(pod: &Pod, place: NodeCapabilities<'_>) -> Option<Rejection> {
     if let Some(message) = place.sysctls.complaint(pod) {
-        return refusal("SysctlForbidden", message);
+        return reject("SysctlForbidden", message);
     }
     if let Some(message) = apparmor::complaint(pod, place.apparmor) {
-        return refusal("AppArmor", message);
+        return reject("AppArmor", message);
     }
     if security::groups_policy(pod) == SupplementalGroupsPolicy::Strict && !place.groups_policy {
-        let message = "SupplementalGroupsPolicy=Strict is not supported in this node".to_owned();
-        return refusal("SupplementalGroupsPolicyNotSupported", message);
+        let message = "SupplementalGroupsPolicy=Strict is not supported in this node";
+        return reject("SupplementalGroupsPolicyNotSupported", message);
     }
     None
 }
 
-fn no_room(pod: &Pod, others: &[Arc<Pod>], allocatable: &Allocatable) -> Option<(String, String)> {
+fn check_os(pod: &Pod) -> Option<Rejection> {
+    let label = pod.metadata.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/os"));
+    if label.is_some_and(|os| os != OS) {
+        let message = "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
+        return reject("PodOSSelectorNodeLabelDoesNotMatch", message);
+    }
+    if view::spec(pod).os.as_ref().is_some_and(|os| os.name != OS) {
+        return reject("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS");
+    }
+    None
+}
+
+fn check_fit(pod: &Pod, others: &[Arc<Pod>], allocatable: &Allocatable) -> Option<Rejection> {
     if view::is_static(pod) {
         return None;
     }
-    // What has an address or a start time was let in before this kubelet started.
-    if pod.status.as_ref().is_some_and(|status| status.start_time.is_some()) {
-        return None;
-    }
     let active: Vec<&Arc<Pod>> = others.iter().filter(|other| !view::is_terminal_phase(view::phase(other))).collect();
-    let sum = |cpu| active.iter().map(|other| pod_request(other, cpu)).sum::<i64>();
-    let checks = [
-        ("pods", 1, i64::try_from(active.len()).unwrap_or(i64::MAX), allocatable.pods),
-        ("cpu", pod_request(pod, true), sum(true), allocatable.milli_cpu),
-        ("memory", pod_request(pod, false), sum(false), allocatable.memory),
-    ];
-    let lacking =
-        checks.into_iter().find(|(_, requested, used, capacity)| *requested > 0 && requested + used > *capacity);
-    if let Some((name, requested, used, capacity)) = lacking {
+    let used = |cpu| active.iter().map(|other| pod_request(other, cpu)).sum::<i64>();
+    let ports_in_use = || {
+        let conflicts = active.iter().any(|other| host_ports::conflict(pod, other));
+        conflicts.then(|| predicate_failed("NodePorts", "node(s) didn't have free ports for the requested pod ports"))
+    };
+    insufficient("pods", 1, i64::try_from(active.len()).unwrap_or(i64::MAX), allocatable.pods)
+        .or_else(|| insufficient("cpu", pod_request(pod, true), used(true), allocatable.milli_cpu))
+        .or_else(|| insufficient("memory", pod_request(pod, false), used(false), allocatable.memory))
+        .or_else(ports_in_use)
+}
+
+fn insufficient(resource: &str, requested: i64, used: i64, capacity: i64) -> Option<Rejection> {
+    (requested > 0 && requested.saturating_add(used) > capacity).then(|| {
         let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
-        return Some((format!("OutOf{name}"), format!("Node didn't have enough resource: {name}, {amounts}")));
-    }
-    active.iter().any(|other| host_ports::conflict(pod, other)).then(|| {
-        let message = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports";
-        ("NodePorts".to_owned(), message.to_owned())
+        (format!("OutOf{resource}"), format!("Node didn't have enough resource: {resource}, {amounts}"))
     })
+}
+
+fn predicate_failed(predicate: &str, why: &str) -> Rejection {
+    (predicate.to_owned(), format!("Predicate {predicate} failed: {why}"))
 }
 
 #[cfg(test)]
@@ -88,10 +127,11 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn a_pod_that_does_not_fit_is_rejected() {
         let allocatable = Allocatable { milli_cpu: 2000, memory: 1 << 30, storage: 0, pods: 2 };
         let sysctls = sysctls::Allowlist::default();
-        let node = Place { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
+        let node =
+            NodeCapabilities { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
         assert_eq!(verdict(&pod("1"), &[pod("1")], node), None);
         let (reason, message) = verdict(&pod("1500m"), &[pod("1")], node).unwrap();
         assert_eq!(reason, "OutOfcpu");
@@ -100,10 +140,20 @@ mod tests {
     }
 
     #[test]
+    fn a_pod_for_another_os_is_rejected() {
+        let reason = |pod| check_os(&serde_json::from_value(pod).unwrap()).map(|(reason, _)| reason);
+        assert_eq!(reason(serde_json::json!({"spec": {"os": {"name": "linux"}}})), None);
+        assert_eq!(reason(serde_json::json!({"spec": {"os": {"name": "windows"}}})).unwrap(), "PodOSNotSupported");
+        let labelled = serde_json::json!({"metadata": {"labels": {"kubernetes.io/os": "windows"}}});
+        assert_eq!(reason(labelled).unwrap(), "PodOSSelectorNodeLabelDoesNotMatch");
+    }
+
+    #[test]
     fn a_host_port_is_free_again_when_its_pod_has_finished() {
         let allocatable = Allocatable { milli_cpu: 2000, memory: 1 << 30, storage: 0, pods: 2 };
         let sysctls = sysctls::Allowlist::default();
-        let node = Place { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
+        let node =
+            NodeCapabilities { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
         let in_phase = |phase: &str| -> Arc<Pod> {
             let spec =
                 serde_json::json!({"containers": [{"name": "c", "ports": [{"containerPort": 1, "hostPort": 80}]}]});
@@ -115,11 +165,12 @@ mod tests {
     }
 
     #[test]
-    fn what_would_run_less_confined_than_it_asks_is_refused() {
+    fn a_pod_that_cannot_be_confined_is_rejected() {
         let allocatable = Allocatable { milli_cpu: 2000, memory: 1 << 30, storage: 0, pods: 2 };
         let sysctls = sysctls::Allowlist::new("6.1.0", &[]).unwrap();
-        let node = Place { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
-        let able = Place { apparmor: true, groups_policy: true, ..node };
+        let node =
+            NodeCapabilities { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
+        let able = NodeCapabilities { apparmor: true, groups_policy: true, ..node };
         for (context, refusal) in [
             (
                 serde_json::json!({"sysctls": [{"name": "kernel.msgmax", "value": "1"}]}),

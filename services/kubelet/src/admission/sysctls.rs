@@ -1,12 +1,13 @@
-//! Which sysctls a Pod may set: those that are known to touch nothing but the Pod, and those that the node's
-//! administrator lets through. Many others are the whole node's, and a runtime sets what it is told.
+//! The sysctls that a Pod may set: the safe ones, and those that the administrator allows.
+//!
+//! Many others affect the whole node, and the runtime does not check them.
 
 use crate::error::{Error, Result};
 use crate::pod::view::spec;
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
 
-/// Upstream's safe sysctls, and the kernel from which on each is a namespace's own.
+/// Upstream's safe sysctls, each with the kernel version since which it is namespaced.
 const SAFE: [(&str, (u32, u32)); 14] = [
     ("kernel.shm_rmid_forced", (0, 0)),
     ("net.ipv4.ip_local_port_range", (0, 0)),
@@ -38,7 +39,7 @@ const NAMESPACED: [(&str, &str); 10] = [
 ];
 const LONGEST: usize = 253;
 
-/// What is let through, by name or by how a name begins, and the namespace that each belongs to.
+/// The allowed names and prefixes, each with its namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Allowlist {
     names: BTreeMap<String, &'static str>,
@@ -46,7 +47,8 @@ pub struct Allowlist {
 }
 
 impl Allowlist {
-    /// The safe ones of this kernel (as `/proc/sys/kernel/osrelease` names it), and these: names, or beginnings with a `*`.
+    /// The safe sysctls of this kernel release (`/proc/sys/kernel/osrelease`), plus the given names or prefixes ending
+    /// in `*`.
     pub fn new(kernel: &str, unsafe_too: &[String]) -> Result<Self> {
         let mut list = Self::default();
         let kernel = version(kernel);
@@ -153,7 +155,7 @@ mod tests {
 
     // Expected: upstream's pkg/kubelet/sysctl/allowlist_test.go and its messages.
     #[test]
-    fn safe_ones_and_those_that_are_let_through() {
+    fn safe_and_allowlisted_sysctls_are_admitted() {
         let allowed = ["kernel.msg*", "net.*"].map(str::to_owned);
         assert!(Allowlist::new("6.1.0", &["kernel.sem".to_owned()]).is_ok());
         let list = Allowlist::new("6.1.0-18-amd64", &allowed[1..]).unwrap();
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_namespaces_own_is_never_let_through() {
+    fn only_namespaced_sysctls_can_be_allowlisted() {
         for bad in ["kernel.core_pattern", "vm.*", "kernel.*", "*", "net.*.x", "Net.a", ""] {
             assert!(Allowlist::new("6.1.0", &[bad.to_owned()]).is_err(), "{bad}");
         }

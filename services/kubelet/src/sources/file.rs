@@ -1,4 +1,4 @@
-//! Static Pods: manifests in a folder (or one file), looked at once a second.
+//! Static Pods: polls a directory of manifests, or one file, every second.
 
 use super::manifest;
 use crate::error::{Error, Result};
@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 type Stamps = BTreeMap<PathBuf, (SystemTime, u64)>;
 
-/// Follows the manifests and tells the manager whenever they change.
+/// Sends the static Pods to the manager whenever they change.
 pub async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut births: Births) {
     let mut last: Option<Stamps> = None;
     let mut seen = BTreeMap::new();
@@ -41,7 +41,7 @@ pub async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut 
             .collect();
         last = Some(stamps);
         if let Err(error) = manager.send(FromFiles(pods)).await {
-            tracing::error!(%error, "the manager lost the static Pods");
+            tracing::error!(%error, "failed to send static Pods to the Pod manager");
             last = None;
         }
     }
@@ -63,7 +63,7 @@ fn stamps(path: &Path) -> Stamps {
         .collect()
 }
 
-/// Reads a manifest and makes of it the Pod that runs here.
+/// Reads a manifest as the Pod that runs on this node.
 fn read(file: &Path, node: &str, seen: &mut BTreeMap<String, Timestamp>) -> Result<Pod> {
     let text = std::fs::read(file).map_err(|error| Error::io("read", file, error))?;
     let mut pod = manifest::decode(&text, file, node)?;

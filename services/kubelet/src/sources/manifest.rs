@@ -95,7 +95,7 @@ fn mark_static(mut pod: Pod) -> Pod {
     let annotations = pod.metadata.annotations.get_or_insert_default();
     annotations.insert(view::CONFIG_HASH.into(), uid);
     annotations.insert(view::CONFIG_SOURCE.into(), "file".into());
-    // A static Pod stays whatever becomes of the node.
+    // A static Pod is never evicted for a taint.
     let toleration =
         Toleration { operator: Some("Exists".into()), effect: Some("NoExecute".into()), ..Default::default() };
     pod.spec.get_or_insert_default().tolerations.get_or_insert_default().push(toleration);
