@@ -11,6 +11,7 @@
 
 mod frames;
 mod heard;
+mod linger;
 mod server;
 mod upgrade;
 

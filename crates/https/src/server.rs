@@ -18,6 +18,10 @@ use rustls::ServerConfig;
 
 use crate::frames::Frames;
 use crate::heard::Heard;
+use crate::linger::Linger;
+
+/// A connection after its TLS handshake.
+type Accepted = Heard<Linger<TlsStream<TcpStream>>>;
 
 /// How many handshakes a thread has at once: as many as actix takes connections. Fewer, as it would have it, are soon taken by
 /// those who connect and say nothing, and then nobody is let in.
@@ -84,12 +88,14 @@ where
             .keep_alive(settings.keep_alive)
             .client_request_timeout(settings.head)
             .client_disconnect_timeout(DISCONNECT)
-            .on_connect_ext(move |io: &Heard<TlsStream<TcpStream>>, data: &mut Extensions| {
+            .on_connect_ext(move |io: &Accepted, data: &mut Extensions| {
                 data.insert(io.spdy());
                 if let Some(retirement) = io.retirement() {
                     data.insert(retirement);
                 }
-                connected(io.stream(), data);
+                if let Some(tls) = io.stream().get_ref() {
+                    connected(tls, data);
+                }
             })
             .finish(map_config(app, |()| AppConfig::default()));
         Acceptor::new(tls.clone())
@@ -101,12 +107,12 @@ where
 }
 
 /// What is served of a connection after its handshake.
-fn heard(io: TlsStream<TcpStream>, retires: bool) -> (Heard<TlsStream<TcpStream>>, Protocol, Option<SocketAddr>) {
+fn heard(io: TlsStream<TcpStream>, retires: bool) -> (Accepted, Protocol, Option<SocketAddr>) {
     let (tcp, session) = io.get_ref();
     let http2 = session.alpn_protocol() == Some(b"h2".as_slice());
     // Slower is no reason to refuse anybody.
     let _ = tcp.set_nodelay(true);
     let peer = tcp.peer_addr().ok();
     let protocol = if http2 { Protocol::Http2 } else { Protocol::Http1 };
-    (Heard::new(io, !http2, (http2 && retires).then(Frames::new)), protocol, peer)
+    (Heard::new(Linger::new(io), !http2, (http2 && retires).then(Frames::new)), protocol, peer)
 }

@@ -1,4 +1,4 @@
-//! Who calls, and may they?
+//! Authentication and authorization of requests.
 
 use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::HttpRequest;
@@ -10,11 +10,11 @@ use std::time::Duration;
 use trireme_service::access::{Access, Caller, Lives, Reviews, Wish, bearer};
 use trireme_service::tls::Peer;
 
-/// As upstream's defaults.
+/// Upstream's default cache lifetimes.
 const LIVES: Lives =
     Lives { token: Duration::from_secs(120), allowed: Duration::from_secs(300), denied: Duration::from_secs(30) };
 
-/// Why a call is refused.
+/// Why a request is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Refusal {
     Unauthenticated,
@@ -41,14 +41,14 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Lets callers in whom the API server knows and allows.
+/// Delegates authentication and authorization to the API server.
 #[derive(Clone)]
 pub(super) struct Gate {
     node: String,
     access: Access,
 }
 
-/// Keeps who a TLS client is beside its connection. The certificate was verified in the handshake.
+/// Stores the TLS client's identity with its connection. The handshake has verified the certificate.
 pub(super) fn note_peer(connection: &TlsStream<TcpStream>, data: &mut actix_web::dev::Extensions) {
     let chain = connection.get_ref().1.peer_certificates().unwrap_or_default();
     let peer = chain.first().and_then(|certificate| Peer::from_certificate(certificate).ok());
@@ -62,7 +62,7 @@ impl Gate {
         Self { node: node.to_owned(), access: Access::new(reviews.clone(), reviews, LIVES) }
     }
 
-    /// Lets a call in, or says why not.
+    /// Authenticates and authorizes a request.
     pub(super) async fn check(&self, request: &HttpRequest) -> Result<(), Refusal> {
         let caller = self.authenticate(request).await?;
         let verb = verb(request.method());
@@ -84,9 +84,9 @@ impl Gate {
         }
         let header = request.headers().get("authorization").and_then(|value| value.to_str().ok());
         let token = header.and_then(bearer).ok_or(Refusal::Unauthenticated)?;
-        // Who is not known yet is not told why.
+        // An unauthenticated client is not given the reason.
         let known = self.access.caller(token).await;
-        let known = known.inspect_err(|error| tracing::debug!(%error, "a bearer token is refused"));
+        let known = known.inspect_err(|error| tracing::debug!(%error, "failed to authenticate bearer token"));
         known.ok().flatten().ok_or(Refusal::Unauthenticated)
     }
 
@@ -94,7 +94,7 @@ impl Gate {
         let wish = Wish::Node { verb, node: self.node.clone(), subresource };
         self.access.allows(caller, &wish).await.map_err(|error| {
             let name = &caller.name;
-            tracing::info!(%error, user = name, verb, subresource, "whether a caller may is not known");
+            tracing::info!(%error, user = name, verb, subresource, "failed to authorize request");
             Refusal::Unknown(format!(
                 "Authorization error (user={name}, verb={verb}, resource=nodes, subresource={subresource})"
             ))
@@ -112,7 +112,7 @@ fn verb(method: &Method) -> &'static str {
     }
 }
 
-/// What a path is in terms of authorization: any of these suffices.
+/// The Node subresources for a path. Permission for any of them suffices.
 fn subresources(path: &str) -> &'static [&'static str] {
     match path.split('/').nth(1).unwrap_or_default() {
         "stats" => &["stats"],
@@ -145,7 +145,7 @@ mod tests {
 
     /// As upstream's `InstallAuthFilter`.
     #[tokio::test]
-    async fn who_is_not_known_is_not_told_why() {
+    async fn an_unauthenticated_client_gets_no_details() {
         let gate = Gate::new("n1", Some(Arc::new(Away)));
         let request = actix_web::test::TestRequest::with_uri("/pods");
         let request = request.insert_header(("authorization", "Bearer x")).to_http_request();

@@ -1,12 +1,13 @@
-//! exec and attach: channels of a client's WebSocket to streams of the runtime's SPDY, both ways at once. Neither way
-//! may wait for the other: a command that copies its input to its output reads only as long as its output is taken.
+//! exec and attach: bridges the channels of a client's WebSocket and the runtime's SPDY streams.
+//!
+//! Neither direction may block the other: a command such as `cat` reads input only while its output is consumed.
 
+use super::outcome::Version;
+use super::runtime;
 use super::spdy::{self, Frame, Frames, Streams};
 use super::websocket::{Codec, Input};
-use super::{outcome, runtime};
 use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, CloseReason, Session};
 use futures::StreamExt as _;
-use serde_json::Value;
 use std::collections::HashMap;
 use tokio::sync::mpsc;
 
@@ -16,10 +17,10 @@ const STDERR: u8 = 2;
 const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
 
-/// Of runtimes.
+/// The protocol spoken with the runtime.
 const RUNTIME: [&str; 1] = ["v4.channel.k8s.io"];
-/// Last words that are longer are cut off.
-const LAST_WORDS: usize = 1 << 20;
+/// A longer `Status` from the runtime is truncated.
+const MAX_STATUS: usize = 1 << 20;
 
 /// Which streams a command has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,13 +42,12 @@ pub(super) struct Client {
     pub(super) session: Session,
     pub(super) messages: AggregatedMessageStream,
     pub(super) codec: Codec,
-    /// It speaks version 5: see [`outcome`].
-    pub(super) translated: bool,
+    pub(super) version: Version,
 }
 
-/// Carries until the command has ended or the client is gone.
+/// Runs until the command exits or the client disconnects.
 pub(super) async fn run(mut client: Client, url: String, channels: Channels) {
-    // An empty message says that the connection stands.
+    // An empty message signals that the connection is established.
     let first = if channels.stdout {
         STDOUT
     } else if channels.stderr {
@@ -56,12 +56,12 @@ pub(super) async fn run(mut client: Client, url: String, channels: Channels) {
         ERROR
     };
     client.codec.send(&mut client.session, first, &[]).await;
-    let status = match connect(&url, channels).await {
+    let message = match connect(&url, channels).await {
         Ok((frames, streams, opened)) => carry(&mut client, frames, streams, opened).await,
-        Err(error) => Some(outcome::internal(&error.to_string())),
+        Err(error) => client.version.failed(&error.to_string()),
     };
-    if let Some(status) = status {
-        client.codec.send(&mut client.session, ERROR, status.to_string().as_bytes()).await;
+    if !message.is_empty() {
+        client.codec.send(&mut client.session, ERROR, message.as_bytes()).await;
     }
     // The client may be gone already.
     let _ = client.session.close(Some(CloseReason { code: CloseCode::Normal, description: None })).await;
@@ -75,7 +75,7 @@ async fn connect(url: &str, channels: Channels) -> crate::error::Result<(Frames,
     Ok((frames, streams, opened))
 }
 
-/// Streams by channel, in the order in which runtimes await them.
+/// Opens a stream for each channel, in the order that runtimes expect.
 async fn open(streams: &mut Streams, channels: Channels) -> std::io::Result<HashMap<u8, u32>> {
     let all = [
         (ERROR, "error", true),
@@ -91,31 +91,31 @@ async fn open(streams: &mut Streams, channels: Channels) -> std::io::Result<Hash
     Ok(opened)
 }
 
-/// Both ways at once. What the client is still to be told at the end, if it is there and was not told by the runtime.
-async fn carry(client: &mut Client, frames: Frames, mut streams: Streams, opened: HashMap<u8, u32>) -> Option<Value> {
+/// Copies in both directions, and returns the final message for the error channel.
+async fn carry(client: &mut Client, frames: Frames, mut streams: Streams, opened: HashMap<u8, u32>) -> String {
     let (pings, asked) = mpsc::channel(8);
     let mut session = client.session.clone();
     let up = up(&mut client.messages, session.clone(), client.codec, &mut streams, &opened, asked);
-    let down = down(frames, &mut session, client.codec, &opened, client.translated, pings);
+    let down = down(frames, &mut session, client.codec, &opened, pings);
     let ended = tokio::select! {
         () = up => Ended::Gone,
         ended = down => ended,
     };
     streams.close().await;
     match ended {
-        Ended::Gone => None,
-        Ended::Told(words) => client.translated.then(|| outcome::of_runtime(&words)),
-        Ended::Broken(why) => Some(outcome::internal(&format!("error reading from error stream: {why}"))),
+        Ended::Gone => String::new(),
+        Ended::Exited(status) => client.version.exited(&status),
+        Ended::Broken(why) => client.version.failed(&format!("error reading from error stream: {why}")),
     }
 }
 
 /// How it ended.
 enum Ended {
-    /// Nobody is there any more.
+    /// The client disconnected.
     Gone,
-    /// With the runtime's last words.
-    Told(Vec<u8>),
-    /// The runtime went away.
+    /// The command exited, and the runtime sent this `Status`.
+    Exited(Vec<u8>),
+    /// The connection to the runtime broke.
     Broken(String),
 }
 
@@ -145,7 +145,7 @@ async fn up(
         }
         let written = match codec.decode(message) {
             Input::Closed => return,
-            // After the command's end nobody reads any more; what it said is still on its way to the client.
+            // The command has exited, but its output may still be on the way to the client.
             _ if !open => continue,
             Input::Data { channel: channel @ (STDIN | RESIZE), data } => match opened.get(&channel) {
                 Some(stream) => streams.data(*stream, &data, false).await,
@@ -158,31 +158,30 @@ async fn up(
             _ => continue,
         };
         if let Err(error) = written {
-            tracing::debug!(%error, "the runtime takes no more input");
+            tracing::debug!(%error, "failed to forward input to the runtime");
             open = false;
         }
     }
 }
 
-/// From the runtime to the client, until the runtime has ended all that it writes to.
+/// Copies from the runtime to the client, until the runtime has closed all output streams.
 async fn down(
     mut frames: Frames,
     session: &mut Session,
     codec: Codec,
     opened: &HashMap<u8, u32>,
-    translated: bool,
     pings: mpsc::Sender<u32>,
 ) -> Ended {
     let by_stream: HashMap<u32, u8> = opened.iter().map(|(channel, stream)| (*stream, *channel)).collect();
     let mut awaited: Vec<u8> =
         opened.keys().copied().filter(|channel| matches!(*channel, STDOUT | STDERR | ERROR)).collect();
-    let mut last_words = Vec::new();
+    let mut status = Vec::new();
     while !awaited.is_empty() {
         let (stream, data, fin) = match frames.next().await {
             Ok(Some(Frame::Data { stream, data, fin })) => (stream, data, fin),
             Ok(Some(Frame::Reset { stream })) => (stream, bytes::Bytes::new(), true),
             Ok(Some(Frame::Ping { id })) => {
-                // One that is not answered is no harm.
+                // A missed ping is harmless.
                 let _ = pings.try_send(id);
                 continue;
             }
@@ -191,8 +190,8 @@ async fn down(
             Err(error) => return Ended::Broken(error.to_string()),
         };
         let Some(channel) = by_stream.get(&stream).copied() else { continue };
-        if channel == ERROR && translated {
-            last_words.extend_from_slice(&data[..data.len().min(LAST_WORDS - last_words.len())]);
+        if channel == ERROR {
+            status.extend_from_slice(&data[..data.len().min(MAX_STATUS - status.len())]);
         } else if !data.is_empty() && !codec.send(session, channel, &data).await {
             return Ended::Gone;
         }
@@ -200,5 +199,5 @@ async fn down(
             awaited.retain(|known| *known != channel);
         }
     }
-    Ended::Told(last_words)
+    Ended::Exited(status)
 }

@@ -1,4 +1,4 @@
-//! port-forward: connections into a Pod, through the runtime. Both ways at once, neither waits for the other.
+//! port-forward: relays connections to a Pod through the runtime. Neither direction blocks the other.
 
 use super::runtime::Wire;
 use super::spdy::{self, Frame, Frames, Streams};
@@ -14,14 +14,14 @@ const BUFFER: usize = 32 << 10;
 /// Two channels a port, and a channel is a byte.
 const PORTS: usize = 100;
 
-/// SPDY inside of WebSocket: the bytes are the runtime's business.
+/// Tunnels SPDY through a WebSocket without parsing it.
 pub(super) async fn tunnel(session: Session, messages: AggregatedMessageStream, wire: Wire) {
     let (read, mut write) = tokio::io::split(wire);
     tokio::select! {
         () = tunnel_up(messages, session.clone(), &mut write) => {}
         () = tunnel_down(read, session.clone()) => {}
     }
-    // Whoever was gone first, the other end is told; it may be gone too.
+    // Close both sides; either may be closed already.
     let _ = write.shutdown().await;
     let _ = session.close(Some(CloseReason { code: CloseCode::Normal, description: None })).await;
 }
@@ -70,13 +70,13 @@ pub(super) async fn channels(
     }
     .await;
     if let Err(error) = outcome {
-        tracing::debug!(%error, "a forwarded connection broke");
+        tracing::debug!(%error, "forwarded connection failed");
     }
     streams.close().await;
     let _ = session.close(Some(CloseReason { code: CloseCode::Normal, description: None })).await;
 }
 
-/// Streams of the runtime by channel of the client.
+/// Opens a runtime stream for each channel of the client.
 async fn open(
     session: &mut Session,
     codec: Codec,
@@ -145,7 +145,7 @@ async fn down(
             Some(Frame::Data { stream, data, fin }) => (stream, data, fin),
             Some(Frame::Reset { stream }) => (stream, Bytes::new(), true),
             Some(Frame::Ping { id }) => {
-                // One that is not answered is no harm.
+                // A missed ping is harmless.
                 let _ = pings.try_send(id);
                 continue;
             }
@@ -158,7 +158,7 @@ async fn down(
         }
         if fin {
             by_stream.remove(&stream);
-            // Without a data channel there is nothing left to carry.
+            // Without a data channel there is nothing left to relay.
             if !by_stream.values().any(|channel| channel % 2 == 0) {
                 return Ok(());
             }

@@ -1,17 +1,17 @@
-//! `/healthz` for everybody, at `--healthz-bind-address` and `--healthz-port`: what a supervisor on the node asks.
+//! The unauthenticated `/healthz` endpoint at `--healthz-bind-address` and `--healthz-port`, for a local supervisor.
 //!
-//! It says no more than upstream's does, that the process answers. Several kubelets may share a machine, and only one of
-//! them gets the usual port; as with upstream that stops nobody, and is tried again.
+//! As upstream, it shows only that the process responds. Kubelets on one machine compete for the default port, so a
+//! failure to bind is retried and is not fatal.
 
 use crate::server::text;
 use actix_web::{App, HttpServer, web};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Pause after the address could not be had.
+/// The delay after a failure to bind.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Serves until it is dropped; without a port it serves nothing. To be called inside an actix system.
+/// Serves until it is dropped, or not at all for port 0. Must be called inside an actix system.
 pub async fn serve(address: IpAddr, port: u16) {
     if port == 0 {
         return;
@@ -25,13 +25,13 @@ pub async fn serve(address: IpAddr, port: u16) {
         });
         match server.workers(1).disable_signals().shutdown_timeout(1).bind(address) {
             Ok(server) => {
-                tracing::debug!(%address, "healthz");
+                tracing::debug!(%address, "serving healthz");
                 if let Err(error) = server.run().await {
-                    tracing::warn!(%address, %error, "the healthz server ended");
+                    tracing::warn!(%address, %error, "healthz server stopped");
                 }
             }
             Err(error) if !std::mem::replace(&mut told, true) => {
-                tracing::warn!(%address, %error, "no healthz there; see --healthz-port");
+                tracing::warn!(%address, %error, "failed to bind the healthz listener; see --healthz-port");
             }
             Err(_) => {}
         }

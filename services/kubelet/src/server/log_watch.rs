@@ -1,61 +1,67 @@
-//! Waiting for a log file to grow. The file is looked at often, which costs nothing; the runtime is asked whether the
-//! container still runs soon after the last line, as a container often ends with it, then ever more seldom.
+//! Waits for a log file to grow.
+//!
+//! The file is polled often, which is cheap. The container's state is checked soon after the last line, since
+//! containers often exit then, and after that at growing intervals.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the file is looked at.
+/// The polling interval of the file.
 const POLL: Duration = Duration::from_millis(100);
-/// How long after a line the runtime is asked first, and how far apart it is asked at most.
-const ASK: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The first and the longest interval between checks of the container's state.
+const STATE_CHECK: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
 /// What woke the waiter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Woken {
     /// The file may have changed.
     Changed,
-    /// It is time to ask whether the container still runs.
-    Ask,
+    /// It is time to check whether the container is still running.
+    CheckState,
 }
 
 /// Watches one file by its name.
 pub(super) struct Watch {
     path: PathBuf,
-    /// Which file, and how long it was.
+    /// The file's identity and length at the last poll.
     seen: Option<(u64, u64)>,
-    /// When the runtime is to be asked, and the pause before that.
-    ask: (Instant, Duration),
+    /// The time of the next state check, and the interval before it.
+    next_check: (Instant, Duration),
 }
 
 impl Watch {
-    /// Watches from now on: the file is to be read to its end after this.
+    /// Starts watching. The caller must then read the file to its end.
     pub(super) fn new(path: &Path) -> Self {
-        Self { seen: look(path), path: path.to_owned(), ask: (Instant::now() + ASK.0, ASK.0) }
+        Self {
+            seen: identify(path),
+            path: path.to_owned(),
+            next_check: (Instant::now() + STATE_CHECK.0, STATE_CHECK.0),
+        }
     }
 
     /// Waits until there is something to do.
     pub(super) async fn wait(&mut self) -> Woken {
         loop {
-            let now = look(&self.path);
+            let now = identify(&self.path);
             if now != self.seen {
                 self.seen = now;
-                self.ask = (Instant::now() + ASK.0, ASK.0);
+                self.next_check = (Instant::now() + STATE_CHECK.0, STATE_CHECK.0);
                 return Woken::Changed;
             }
-            let (due, pause) = self.ask;
+            let (due, pause) = self.next_check;
             if Instant::now() >= due {
-                let longer = (pause * 2).min(ASK.1);
-                self.ask = (Instant::now() + longer, longer);
-                return Woken::Ask;
+                let longer = (pause * 2).min(STATE_CHECK.1);
+                self.next_check = (Instant::now() + longer, longer);
+                return Woken::CheckState;
             }
             tokio::time::sleep_until(due.min(Instant::now() + POLL)).await;
         }
     }
 }
 
-fn look(path: &Path) -> Option<(u64, u64)> {
+fn identify(path: &Path) -> Option<(u64, u64)> {
     std::fs::metadata(path).ok().map(|meta| (meta.ino(), meta.len()))
 }
 
@@ -65,7 +71,7 @@ mod tests {
     use std::io::Write as _;
 
     #[tokio::test]
-    async fn silence_asks_ever_more_seldom_and_what_is_written_wakes() {
+    async fn state_checks_back_off_and_a_write_wakes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         let mut file = std::fs::File::create(&path).unwrap();
@@ -73,14 +79,14 @@ mod tests {
         let start = Instant::now();
         let mut asked = 0;
         while start.elapsed() < Duration::from_secs(2) {
-            assert_eq!(watch.wait().await, Woken::Ask);
+            assert_eq!(watch.wait().await, Woken::CheckState);
             asked += 1;
         }
         assert!((2..=5).contains(&asked), "{asked} times in two seconds");
         file.write_all(b"x").unwrap();
         assert_eq!(watch.wait().await, Woken::Changed);
         let start = Instant::now();
-        assert_eq!(watch.wait().await, Woken::Ask);
+        assert_eq!(watch.wait().await, Woken::CheckState);
         assert!(start.elapsed() <= Duration::from_millis(1000), "it may have been its last line");
         std::fs::rename(&path, dir.path().join("0.log.1")).unwrap();
         assert_eq!(watch.wait().await, Woken::Changed, "rotated");

@@ -36,13 +36,13 @@ fn truth(text: Option<&String>) -> bool {
 }
 
 impl Parameters {
-    /// The run before the last one is asked for.
+    /// Whether the log of the previous run is requested.
     pub fn previous(&self) -> bool {
         truth(self.previous.as_ref())
     }
 }
 
-/// What of a log is wanted.
+/// The requested part of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
     follow: bool,
@@ -93,7 +93,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// Finds it; what stands in the way is told in upstream's words.
+    /// Finds the file. Errors have upstream's messages.
     pub async fn find(cri: &Cri, pod: &Pod, container: &str, previous: bool) -> Result<Self, String> {
         let name = view::name(pod);
         let state = cri.pod_state(view::uid(pod)).await.map_err(|error| error.to_string())?;
@@ -101,7 +101,7 @@ impl Window {
         let latest = runs.next();
         if previous {
             let waits = status_of(pod, container).is_some_and(|status| is_waiting(status).is_some());
-            // A container in its back-off has ended once more than its status says.
+            // A container in backoff has exited once more than its status shows.
             let ended = match latest {
                 Some(latest) if latest.stage != Stage::Running && waits => Some(latest),
                 _ => runs.next(),
@@ -206,7 +206,7 @@ impl Writer {
     }
 }
 
-/// The log as a stream of chunks; following, it ends when the container does.
+/// The log as a stream of chunks. With `follow`, it ends when the container exits.
 pub fn stream(cri: Cri, window: Window, options: Options) -> impl Stream<Item = Result<Bytes, std::io::Error>> {
     async_stream::try_stream! {
         let mut writer = Writer::new(options.clone());
@@ -232,7 +232,7 @@ pub fn stream(cri: Cri, window: Window, options: Options) -> impl Stream<Item = 
             }
             let Some(waits) = &mut watch else { break };
             if let Some(newer) = file.replaced(&window.path).await? {
-                // Both before it is read: what is written in between wakes.
+                // Start watching before reading, so that no write is missed.
                 *waits = Watch::new(&window.path);
                 file = newer;
                 line.clear();
@@ -263,7 +263,7 @@ struct Open {
 }
 
 impl Open {
-    /// The file that took this one's place, if one did and this one is read to its end.
+    /// The new file, if this one was rotated and has been read to its end.
     async fn replaced(&mut self, path: &Path) -> std::io::Result<Option<Self>> {
         match tokio::fs::metadata(path).await {
             Ok(meta) if meta.ino() != self.inode => open(path, None).await,
@@ -291,7 +291,7 @@ async fn open(path: &Path, tail: Option<u64>) -> std::io::Result<Option<Open>> {
     Ok(Some(Open { reader: BufReader::with_capacity(64 << 10, file), inode }))
 }
 
-/// Where the last so many lines begin.
+/// The offset at which the requested number of last lines begins.
 fn tail_offset(file: &mut std::fs::File, lines: u64) -> std::io::Result<u64> {
     let end = file.metadata()?.len();
     let mut wanted = lines;
@@ -317,7 +317,7 @@ fn tail_offset(file: &mut std::fs::File, lines: u64) -> std::io::Result<u64> {
     Ok(if lines == 0 { end } else { 0 })
 }
 
-/// The end of a log as text: a container's last words when it left no others.
+/// The end of a log as text, for `FallbackToLogsOnError`.
 pub fn last_lines(path: &Path, lines: usize, bytes: usize) -> String {
     let read = || -> std::io::Result<String> {
         let mut file = std::fs::File::open(path)?;

@@ -1,8 +1,7 @@
-//! The kubelet's port: logs, exec, attach, port-forward, Pods, metrics.
+//! The kubelet's API: logs, exec, attach, port-forward, Pods and metrics.
 //!
-//! Nobody is anonymous here, whatever the path is: a client shows a certificate of the cluster's CA or a token
-//! (TokenReview), and may do what a SubjectAccessReview on `nodes/<subresource>` allows. `/healthz` is no exception, as
-//! it is none of upstream's port 10250; what upstream answers to everybody on `--healthz-port` is in [`healthz`].
+//! Every path, including `/healthz`, needs a client certificate or a token (TokenReview), and permission for
+//! `nodes/<subresource>` (SubjectAccessReview). The unauthenticated health endpoint is in [`healthz`].
 
 mod access;
 mod bridge;
@@ -11,6 +10,7 @@ pub mod healthz;
 mod log_watch;
 pub mod logs;
 mod outcome;
+mod relay;
 mod remote;
 mod runtime;
 mod spdy;
@@ -47,7 +47,7 @@ const SETTINGS: Settings = Settings {
     retires: false,
 };
 
-/// What the handlers work with.
+/// The state of the handlers.
 #[derive(Clone)]
 pub struct State {
     host: Arc<Host>,
@@ -113,7 +113,7 @@ pub fn serve(
     Ok((server.handle(), server))
 }
 
-/// The certificate to serve with; one that is made here is good for encryption only.
+/// The serving certificate. A self-signed one provides encryption only.
 fn identity(config: &Config) -> Result<Identity> {
     let wrong = |error: trireme_service::Error| Error::Config(error.to_string());
     if let Some((cert, key)) = &config.tls {
@@ -124,11 +124,17 @@ fn identity(config: &Config) -> Result<Identity> {
 
 type Data = web::Data<State>;
 
-/// Lets a caller in, or answers.
+/// Checks access, and returns the error response if it is denied.
 async fn admit(state: &State, request: &HttpRequest) -> std::result::Result<(), HttpResponse> {
     state.gate.check(request).await.map_err(|refusal| {
         HttpResponse::build(refusal.code()).content_type(ContentType::plaintext()).body(refusal.to_string())
-    })
+    })?;
+    let debugging = ["containerLogs", "exec", "attach", "portForward", "run"];
+    let route = request.match_pattern().unwrap_or_default();
+    if !state.host.config.debugging_handlers && route.split('/').nth(1).is_some_and(|name| debugging.contains(&name)) {
+        return Err(HttpResponse::MethodNotAllowed().body("Debug endpoints are disabled.\n"));
+    }
+    Ok(())
 }
 
 macro_rules! admitted {
@@ -186,7 +192,7 @@ async fn stats(state: Data, request: HttpRequest) -> HttpResponse {
     stats::summary(&state, &request).await
 }
 
-/// Parts of a path.
+/// The path parameters.
 #[derive(Debug, serde::Deserialize)]
 struct Place {
     namespace: String,
@@ -207,7 +213,7 @@ async fn find(state: &State, place: &Place) -> std::result::Result<Arc<Pod>, Htt
     }
 }
 
-/// The id of a running container. Upstream looks among those only, so one that has ended is not found either.
+/// The ID of a running container. As upstream, an exited container is not found.
 async fn running(cri: &Cri, pod: &Pod, container: &str) -> std::result::Result<String, HttpResponse> {
     let state = cri.pod_state(view::uid(pod)).await.map_err(|error| text(500, error.to_string()))?;
     match state.latest(container) {

@@ -1,26 +1,64 @@
-//! What a client of version 5 is told at the end of a command.
+//! The message on the error channel when a command has exited, in each version of the WebSocket protocol.
 //!
-//! Runtimes speak version 4 at most, so for version 5 upstream's kubelet is a client of the runtime's, and tells its own
-//! client what became of that: success, the exit code, or else an internal error that wraps the runtime's (with its
-//! words doubled). Older versions are passed on as they are.
+//! The runtime always speaks version 4 to the kubelet, and reports a `Status` as JSON.
 
 use serde_json::{Value, json};
 
-/// The last words of a runtime: its `Status`, or nothing.
-pub(super) fn of_runtime(last_words: &[u8]) -> Value {
-    if last_words.is_empty() {
+/// The version of a client's protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Version {
+    /// `channel.k8s.io`, or no name at all: an error as plain text, and nothing on success.
+    V1,
+    /// The runtime's `Status`, unchanged.
+    V4,
+    /// Success, the exit code, or an internal error that wraps the runtime's, as upstream's translator reports them.
+    V5,
+}
+
+impl Version {
+    pub(super) fn of(protocol: &str) -> Self {
+        match protocol.split_once('.') {
+            Some(("v5", _)) => Self::V5,
+            Some(("v4", _)) => Self::V4,
+            _ => Self::V1,
+        }
+    }
+
+    /// The message for the `Status` that the runtime sent. An empty message is not sent.
+    pub(super) fn exited(self, status: &[u8]) -> String {
+        let text = String::from_utf8_lossy(status);
+        match self {
+            Self::V1 => serde_json::from_slice(status).map_or_else(|_| text.into_owned(), |status| plain(&status)),
+            Self::V4 => text.into_owned(),
+            Self::V5 => of_runtime(status).to_string(),
+        }
+    }
+
+    /// The message for a failure of the connection to the runtime.
+    pub(super) fn failed(self, why: &str) -> String {
+        let status = internal(why);
+        if self == Self::V1 { plain(&status) } else { status.to_string() }
+    }
+}
+
+fn plain(status: &Value) -> String {
+    status["message"].as_str().unwrap_or_default().to_owned()
+}
+
+fn of_runtime(reported: &[u8]) -> Value {
+    if reported.is_empty() {
         return success();
     }
-    match judge(last_words) {
+    match translate(reported) {
         Ok(status) => status,
         Err(why) => internal(&why),
     }
 }
 
-fn judge(last_words: &[u8]) -> Result<Value, String> {
+fn translate(reported: &[u8]) -> Result<Value, String> {
     let protocol = |why: &str| format!("error stream protocol error: {why}");
-    let status: Value = serde_json::from_slice(last_words).map_err(|error| {
-        let text = String::from_utf8_lossy(last_words);
+    let status: Value = serde_json::from_slice(reported).map_err(|error| {
+        let text = String::from_utf8_lossy(reported);
         protocol(&format!("{error} in {}", Value::from(text)))
     })?;
     match status["status"].as_str() {
@@ -49,8 +87,7 @@ fn success() -> Value {
     json!({"metadata": {}, "status": "Success"})
 }
 
-/// Something went wrong between here and the runtime, or there.
-pub(super) fn internal(why: &str) -> Value {
+fn internal(why: &str) -> Value {
     json!({
         "metadata": {}, "status": "Failure", "message": format!("Internal error occurred: {why}"),
         "reason": "InternalError", "details": {"causes": [{"message": why}]}, "code": 500,
@@ -60,6 +97,18 @@ pub(super) fn internal(why: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_oldest_protocol_gets_errors_as_text_and_nothing_on_success() {
+        let succeeded = r#"{"metadata":{},"status":"Success"}"#;
+        let failed = br#"{"status":"Failure","message":"command terminated with non-zero exit code: 3"}"#;
+        for version in ["", "channel.k8s.io", "base64.channel.k8s.io"].map(Version::of) {
+            assert_eq!(version.exited(succeeded.as_bytes()), "");
+            assert_eq!(version.exited(failed), "command terminated with non-zero exit code: 3");
+            assert_eq!(version.failed("EOF"), "Internal error occurred: EOF");
+        }
+        assert_eq!(Version::of("v4.base64.channel.k8s.io").exited(succeeded.as_bytes()), succeeded);
+    }
 
     #[test]
     fn a_command_that_ended() {
@@ -82,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn words_that_are_no_status() {
+    fn an_invalid_status_is_a_protocol_error() {
         for (words, why) in [
             ("x", "error stream protocol error: "),
             ("{}", "error stream protocol error: unknown error"),

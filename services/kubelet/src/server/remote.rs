@@ -3,8 +3,9 @@
 //! Clients that speak SPDY (kubectl before 1.31, API servers before 1.36) speak it with the runtime: see [`pass`].
 
 use super::bridge::{self, Channels, Client};
+use super::outcome::Version;
 use super::websocket::Codec;
-use super::{forward, runtime};
+use super::{forward, relay, runtime};
 use crate::cri::Cri;
 use actix_web::http::header::SEC_WEBSOCKET_PROTOCOL;
 use actix_web::{HttpRequest, HttpResponse, web};
@@ -12,16 +13,16 @@ use actix_ws::{AggregatedMessageStream, Session};
 use trireme_https::{Pace, Upgrade, follow};
 use trireme_proto::runtime::v1 as pb;
 
-/// Of clients, the newest first.
+/// The WebSocket protocols of clients, newest first.
 const REMOTE: [&str; 5] =
     ["v5.channel.k8s.io", "v4.channel.k8s.io", "v4.base64.channel.k8s.io", "channel.k8s.io", "base64.channel.k8s.io"];
 const FORWARD: [&str; 3] = ["SPDY/3.1+portforward.k8s.io", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"];
-/// Of runtimes.
+/// The port-forward protocol spoken with the runtime.
 const RUNTIME_FORWARD: [&str; 1] = ["portforward.k8s.io"];
-/// A message that a client may send.
+/// The size limit of a client's message.
 const MESSAGE: usize = 32 << 20;
 
-/// What a query asks for.
+/// The options of an exec or attach request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Wanted {
     command: Vec<String>,
@@ -56,24 +57,25 @@ fn problem(code: u16, text: impl Into<String>) -> HttpResponse {
     HttpResponse::build(code).content_type("text/plain; charset=utf-8").body(text.into())
 }
 
-/// What a client that asked for no upgrade is told.
+/// The response to a request without an upgrade.
 fn no_upgrade() -> HttpResponse {
     problem(500, "Upgrade request required")
 }
 
-/// SPDY passes through to the runtime, which serves the protocols that clients of it speak: what it answers is the answer,
-/// and nobody here looks at what follows.
+/// Passes a SPDY connection through to the runtime, which negotiates the protocol with the client.
 pub(super) async fn pass(request: &HttpRequest, body: web::Payload, url: &str) -> HttpResponse {
-    match runtime::ask(url, Upgrade::Spdy.headers_of(request)).await {
-        Ok(answer) => {
-            follow(answer, body, Pace::default()).await.unwrap_or_else(|error| problem(500, error.to_string()))
+    let response = match runtime::request_upgrade(url, Upgrade::Spdy.headers_of(request)).await {
+        Ok(response) if response.status() == http::StatusCode::SWITCHING_PROTOCOLS => {
+            relay::join(response, body).await.map_err(trireme_https::Error::Lost)
         }
-        Err(error) => problem(500, error.to_string()),
-    }
+        Ok(refusal) => follow(refusal, body, Pace::default()).await,
+        Err(error) => return problem(500, error.to_string()),
+    };
+    response.unwrap_or_else(|error| problem(500, error.to_string()))
 }
 
-/// The subprotocol that is agreed on: the client's first one that is known here, or none at all if it named none.
-/// Whoever knows none of ours is refused before anything stands, with nothing but a 403, as Go's server has it.
+/// Negotiates the subprotocol: the client's first supported one, or none if it offered none. As in Go's server, a
+/// client with only unknown ones gets a bare 403.
 fn agreed(request: &HttpRequest, known: &[&str]) -> Result<String, HttpResponse> {
     let offered = request.headers().get_all(SEC_WEBSOCKET_PROTOCOL).filter_map(|value| value.to_str().ok());
     let mut offered =
@@ -84,8 +86,8 @@ fn agreed(request: &HttpRequest, known: &[&str]) -> Result<String, HttpResponse>
     offered.find(|one| known.contains(one)).map(str::to_owned).ok_or_else(|| HttpResponse::Forbidden().finish())
 }
 
-/// Refuses an exec or attach that has no streams, before anybody looks for its Pod. A command is not asked for: as with
-/// upstream it is the runtime that misses one.
+/// Rejects an exec or attach without streams, before the Pod is looked up. As upstream, the runtime validates the
+/// command.
 pub(super) fn check(request: &HttpRequest) -> Result<(), HttpResponse> {
     if Wanted::of(request.query_string()).channels.any() {
         return Ok(());
@@ -93,7 +95,7 @@ pub(super) fn check(request: &HttpRequest) -> Result<(), HttpResponse> {
     Err(problem(400, "you must specify at least 1 of stdin, stdout, stderr"))
 }
 
-/// Refuses a port-forward over channels that does not name its ports. SPDY names them later, in a tunnel too.
+/// Rejects a WebSocket port-forward that names no ports. SPDY names them later, also in a tunnel.
 pub(super) fn check_ports(request: &HttpRequest) -> Result<(), HttpResponse> {
     let tunnels = agreed(request, &FORWARD).is_ok_and(|protocol| is_tunnel(&protocol));
     if tunnels || Upgrade::asked(request) != Some(Upgrade::WebSocket) {
@@ -106,7 +108,7 @@ fn is_tunnel(protocol: &str) -> bool {
     protocol.starts_with("SPDY/")
 }
 
-/// The ports of a query; what is wrong with them in upstream's words.
+/// Parses the ports of a query. Errors have upstream's messages.
 fn ports(query: &str) -> Result<Vec<u16>, String> {
     let mut ports = Vec::new();
     let mut named = url::form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == "port").peekable();
@@ -187,8 +189,7 @@ pub(super) async fn attach(
     }
 }
 
-/// Switches to WebSocket, and only then turns to the runtime: what goes wrong there the client reads on its channel of
-/// errors.
+/// Upgrades to WebSocket before connecting to the runtime, so that the client gets failures on its error channel.
 async fn stream(request: &HttpRequest, body: web::Payload, url: String, channels: Channels) -> HttpResponse {
     match Upgrade::asked(request) {
         Some(Upgrade::WebSocket) => {}
@@ -203,8 +204,7 @@ async fn stream(request: &HttpRequest, body: web::Payload, url: String, channels
         Ok(accepted) => accepted,
         Err(error) => return problem(400, format!("websocket: {error}")),
     };
-    let translated = protocol == REMOTE[0];
-    let client = Client { session, messages, codec: Codec::of(&protocol), translated };
+    let client = Client { session, messages, codec: Codec::of(&protocol), version: Version::of(&protocol) };
     actix_web::rt::spawn(bridge::run(client, url, channels));
     answer
 }
@@ -221,7 +221,7 @@ pub(super) async fn port_forward(
         Ok(protocol) => protocol,
         Err(refused) => return refused,
     };
-    // Those of SPDY, if it names any here, are only a hint to the runtime.
+    // With SPDY the ports are optional, and only a hint to the runtime.
     let ports = ports(request.query_string()).unwrap_or_default();
     let call =
         pb::PortForwardRequest { pod_sandbox_id: sandbox, port: ports.iter().map(|port| i32::from(*port)).collect() };
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn who_speaks_none_of_ours_is_forbidden() {
+    fn unknown_subprotocols_are_forbidden() {
         let agreed = |protocols: &[&str]| agreed(&offering(protocols), &REMOTE).map_err(|answer| answer.status());
         assert_eq!(agreed(&[]), Ok(String::new()), "the protocol without a name is upstream's too");
         assert_eq!(agreed(&["foo, v4.channel.k8s.io", "v5.channel.k8s.io"]), Ok("v4.channel.k8s.io".into()));
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn who_wants_no_stream_is_told_so() {
+    fn a_request_without_streams_is_rejected() {
         let check = |query: &str| {
             let uri = format!("/exec/n/p/c?command=ls&{query}");
             let request = actix_web::test::TestRequest::with_uri(&uri).to_http_request();

@@ -14,8 +14,8 @@ use trireme_https::{PROTOCOL_VERSION, Upgrade};
 /// A connection on which the runtime speaks SPDY.
 pub(super) type Wire = TokioIo<Upgraded>;
 
-/// Asks the server at `url`, which the runtime named for one stream, to switch to SPDY. It may refuse.
-pub(super) async fn ask(url: &str, headers: HeaderMap) -> Result<Response<Incoming>> {
+/// Requests an upgrade to SPDY at a streaming URL of the runtime. The response may be a refusal.
+pub(super) async fn request_upgrade(url: &str, headers: HeaderMap) -> Result<Response<Incoming>> {
     let parsed = url::Url::parse(url).map_err(|error| failed(format!("{url}: {error}")))?;
     if parsed.scheme() != "http" {
         return Err(failed(format!("{} is not supported; disable enable_tls_streaming", parsed.scheme())));
@@ -42,18 +42,18 @@ pub(super) async fn connect(url: &str, protocols: &[&'static str]) -> Result<Wir
     for protocol in protocols {
         headers.append(PROTOCOL_VERSION, HeaderValue::from_static(protocol));
     }
-    let mut answer = ask(url, headers).await?;
-    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        let status = answer.status();
-        let said = answer.into_body().collect().await.map_err(failed)?.to_bytes();
+    let mut response = request_upgrade(url, headers).await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        let status = response.status();
+        let said = response.into_body().collect().await.map_err(failed)?.to_bytes();
         return Err(failed(format!("{status} {}", String::from_utf8_lossy(&said))));
     }
-    let agreed = answer.headers().get(PROTOCOL_VERSION).and_then(|value| value.to_str().ok());
-    // A server that names none speaks the only one there was before it was asked for.
+    let agreed = response.headers().get(PROTOCOL_VERSION).and_then(|value| value.to_str().ok());
+    // A server that names no protocol predates negotiation.
     if let Some(agreed) = agreed.filter(|agreed| !protocols.contains(agreed)) {
         return Err(failed(format!("it speaks {agreed}, not {}", protocols.join(" or "))));
     }
-    hyper::upgrade::on(&mut answer).await.map(TokioIo::new).map_err(failed)
+    hyper::upgrade::on(&mut response).await.map(TokioIo::new).map_err(failed)
 }
 
 fn failed(why: impl std::fmt::Display) -> Error {
@@ -79,10 +79,10 @@ mod tests {
     }
 
     /// A runtime that takes one connection: what it was asked, and the connection after this answer.
-    async fn runtime(listener: TcpListener, answer: &str) -> (String, TcpStream) {
+    async fn runtime(listener: TcpListener, response: &str) -> (String, TcpStream) {
         let (mut stream, _) = listener.accept().await.unwrap();
         let asked = head(&mut stream).await;
-        stream.write_all(answer.as_bytes()).await.unwrap();
+        stream.write_all(response.as_bytes()).await.unwrap();
         (asked, stream)
     }
 
@@ -90,8 +90,8 @@ mod tests {
                             X-Stream-Protocol-Version: v4.channel.k8s.io\r\n\r\n";
 
     #[tokio::test]
-    async fn a_runtime_is_asked_for_a_protocol_and_may_refuse() {
-        for (answer, told) in [
+    async fn the_runtime_may_refuse_an_upgrade() {
+        for (response, told) in [
             (SWITCHED, None),
             ("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n", None),
             (
@@ -103,7 +103,7 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("http://{}/exec/token", listener.local_addr().unwrap());
             let (connected, (asked, _stream)) =
-                tokio::join!(connect(&url, &["v4.channel.k8s.io"]), runtime(listener, answer));
+                tokio::join!(connect(&url, &["v4.channel.k8s.io"]), runtime(listener, response));
             let asked = asked.to_lowercase();
             assert!(asked.starts_with("post /exec/token http/1.1\r\n"), "{asked}");
             for header in ["upgrade: spdy/3.1", "connection: upgrade", "x-stream-protocol-version: v4.channel.k8s.io"] {
@@ -120,11 +120,11 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("http://{}/exec/token", listener.local_addr().unwrap());
             // Without TLS nobody sees what is SPDY: the client asks for a WebSocket, and what passes is the same.
-            let door = async |url: web::Data<String>, http: HttpRequest, body: web::Payload| {
+            let handler = async |url: web::Data<String>, http: HttpRequest, body: web::Payload| {
                 crate::server::remote::pass(&http, body, &url).await
             };
             let url = web::Data::new(url);
-            let server = HttpServer::new(move || App::new().app_data(url.clone()).default_service(web::to(door)))
+            let server = HttpServer::new(move || App::new().app_data(url.clone()).default_service(web::to(handler)))
                 .workers(1)
                 .disable_signals()
                 .bind("127.0.0.1:0")
@@ -147,13 +147,14 @@ mod tests {
             for header in ["upgrade: spdy/3.1", "x-stream-protocol-version: v4.channel.k8s.io"] {
                 assert!(answered.contains(&format!("\r\n{header}\r\n")), "{header}: {answered}");
             }
-            let mut read = [0; 4];
-            client.write_all(b"ping").await.unwrap();
+            let (input, output) = (b"\0\0\0\x03\0\0\0\x01i", b"\0\0\0\x05\0\0\0\x01o");
+            let mut read = [0; 9];
+            client.write_all(input).await.unwrap();
             runtime.read_exact(&mut read).await.unwrap();
-            assert_eq!(&read, b"ping");
-            runtime.write_all(b"pong").await.unwrap();
+            assert_eq!(&read, input);
+            runtime.write_all(output).await.unwrap();
             client.read_exact(&mut read).await.unwrap();
-            assert_eq!(&read, b"pong");
+            assert_eq!(&read, output);
             // Whoever ends, ends both.
             drop(client);
             assert_eq!(runtime.read(&mut read).await.unwrap(), 0);

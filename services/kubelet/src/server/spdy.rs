@@ -1,8 +1,8 @@
-//! SPDY/3.1 as a client, as far as the streaming servers of container runtimes speak it.
+//! The subset of SPDY/3.1 that the streaming servers of container runtimes use.
 //!
-//! Clients that speak WebSocket are translated: runtimes' own WebSockets cannot close standard input alone. Headers of ours
-//! are compressed by zlib's stored blocks, headers of theirs are not read (a reply says only that a stream stands), so
-//! neither side needs the protocol's dictionary. Clients that speak SPDY themselves do so with the runtime.
+//! WebSocket clients are translated to SPDY, because the runtimes' own WebSockets cannot close standard input alone.
+//! Outgoing headers use zlib's stored blocks and incoming headers are not read, so the protocol's dictionary is not
+//! needed.
 
 use super::runtime::Wire;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -14,9 +14,9 @@ const SYN_STREAM: u16 = 1;
 const RST_STREAM: u16 = 3;
 const PING: u16 = 6;
 const GOAWAY: u16 = 7;
-/// Data of one frame; the format takes 2^24 - 1.
+/// The most data in an outgoing frame. The format allows 2^24 - 1 bytes.
 const FRAME: usize = 32 << 10;
-const MAX_FRAME: usize = 16 << 20;
+const HEADER: usize = 8;
 
 /// The two halves of a session.
 pub(super) fn session(wire: Wire) -> (Frames, Streams) {
@@ -24,7 +24,7 @@ pub(super) fn session(wire: Wire) -> (Frames, Streams) {
     (Frames { read, buffer: BytesMut::new() }, Streams { write, next: 1, headers_began: false })
 }
 
-/// What the other side sends.
+/// An incoming frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Frame {
     Data {
@@ -39,7 +39,7 @@ pub(super) enum Frame {
         id: u32,
     },
     GoAway,
-    /// A reply, a setting: nothing that matters here.
+    /// A frame that needs no handling, such as a reply or a setting.
     Other,
 }
 
@@ -53,7 +53,7 @@ impl Frames {
     /// The next frame; none at the end.
     pub(super) async fn next(&mut self) -> std::io::Result<Option<Frame>> {
         loop {
-            if let Some(frame) = parse(&mut self.buffer)? {
+            if let Some(frame) = parse(&mut self.buffer) {
                 return Ok(Some(frame));
             }
             if self.read.read_buf(&mut self.buffer).await? == 0 {
@@ -63,23 +63,24 @@ impl Frames {
     }
 }
 
-fn parse(buffer: &mut BytesMut) -> std::io::Result<Option<Frame>> {
-    if buffer.len() < 8 {
-        return Ok(None);
-    }
-    let word = u32::from_be_bytes([buffer[0], buffer[1], buffer[2], buffer[3]]);
-    let flags = buffer[4];
-    let length = u32::from_be_bytes([0, buffer[5], buffer[6], buffer[7]]) as usize;
-    if length > MAX_FRAME {
-        return Err(std::io::Error::other("a SPDY frame is too long"));
-    }
-    if buffer.len() < 8 + length {
-        return Ok(None);
-    }
-    buffer.advance(8);
-    let payload = buffer.split_to(length).freeze();
+/// Takes the first frame, with its header, off the buffer if it is complete.
+pub(super) fn split_frame(buffer: &mut BytesMut) -> Option<Bytes> {
+    let header = buffer.get(..HEADER)?;
+    let length = HEADER + u32::from_be_bytes([0, header[5], header[6], header[7]]) as usize;
+    (buffer.len() >= length).then(|| buffer.split_to(length).freeze())
+}
+
+pub(super) fn is_ping(frame: &[u8]) -> bool {
+    frame.starts_with([CONTROL, PING].map(u16::to_be_bytes).as_flattened())
+}
+
+fn parse(buffer: &mut BytesMut) -> Option<Frame> {
+    let mut payload = split_frame(buffer)?;
+    let (word, flags) = (payload.get_u32(), payload.get_u8());
+    // The length, which `split_frame` has applied.
+    payload.advance(3);
     if word & 0x8000_0000 == 0 {
-        return Ok(Some(Frame::Data { stream: word, data: payload, fin: flags & FIN != 0 }));
+        return Some(Frame::Data { stream: word, data: payload, fin: flags & FIN != 0 });
     }
     let number = || payload.get(..4).map(|four| u32::from_be_bytes([four[0] & 0x7f, four[1], four[2], four[3]]));
     let frame = match (word & 0xffff) as u16 {
@@ -88,7 +89,7 @@ fn parse(buffer: &mut BytesMut) -> std::io::Result<Option<Frame>> {
         GOAWAY => Some(Frame::GoAway),
         _ => None,
     };
-    Ok(Some(frame.unwrap_or(Frame::Other)))
+    Some(frame.unwrap_or(Frame::Other))
 }
 
 /// Opens streams and writes to them.
@@ -116,7 +117,7 @@ impl Streams {
         Ok(id)
     }
 
-    /// zlib: one stored block with the headers, and an empty one, which makes the reader hand out what it has.
+    /// One stored zlib block with the headers, then an empty one, which flushes the peer's decompressor.
     fn header_block(&mut self, headers: &[(&str, &str)]) -> Vec<u8> {
         let mut plain = Vec::new();
         plain.put_u32(headers.len() as u32);
@@ -186,11 +187,11 @@ mod tests {
     fn frames() {
         let mut buffer = BytesMut::from(&[0, 0, 0, 5, 1, 0, 0, 2, b'h', b'i', 0x80][..]);
         let data = Frame::Data { stream: 5, data: Bytes::from_static(b"hi"), fin: true };
-        assert_eq!(parse(&mut buffer).unwrap(), Some(data));
-        assert_eq!(parse(&mut buffer).unwrap(), None, "the rest is not there yet");
+        assert_eq!(parse(&mut buffer), Some(data));
+        assert_eq!(parse(&mut buffer), None, "the rest is not there yet");
         let mut ping = BytesMut::from(&[0x80, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 9][..]);
-        assert_eq!(parse(&mut ping).unwrap(), Some(Frame::Ping { id: 9 }));
+        assert_eq!(parse(&mut ping), Some(Frame::Ping { id: 9 }));
         let mut long = BytesMut::from(&[0, 0, 0, 1, 0, 0xff, 0xff, 0xff][..]);
-        assert_eq!(parse(&mut long).unwrap(), None);
+        assert_eq!(parse(&mut long), None);
     }
 }

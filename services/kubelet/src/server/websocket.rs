@@ -14,14 +14,14 @@ pub(super) enum Codec {
     Base64,
 }
 
-/// What a message says.
+/// A decoded message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Input {
     Data {
         channel: u8,
         data: Bytes,
     },
-    /// Version 5: this channel will get no more.
+    /// Version 5: the client has closed this channel.
     End {
         channel: u8,
     },
@@ -34,12 +34,12 @@ pub(super) enum Input {
 const CLOSE: u8 = 255;
 
 impl Codec {
-    /// Of a subprotocol's name.
+    /// The codec of a subprotocol.
     pub(super) fn of(protocol: &str) -> Self {
         if protocol.contains("base64") { Self::Base64 } else { Self::Binary }
     }
 
-    /// What a message says. The subprotocol decides how it is read, not whether it came as text: the Python client sends all of its own so.
+    /// Decodes by the subprotocol, not by the message type: the Python client sends binary data as text messages.
     pub(super) fn decode(self, message: AggregatedMessage) -> Input {
         let mut bytes = match message {
             AggregatedMessage::Binary(bytes) => bytes,
@@ -60,7 +60,7 @@ impl Codec {
         }
     }
 
-    /// Sends on a channel; false: nobody is there any more.
+    /// Sends on a channel. Returns false if the client has disconnected.
     pub(super) async fn send(self, session: &mut actix_ws::Session, channel: u8, data: &[u8]) -> bool {
         match self {
             Self::Binary => {
