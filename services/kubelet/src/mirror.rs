@@ -1,7 +1,7 @@
-//! Mirror Pods: they show static Pods in the API, and nothing runs because of them.
+//! Mirror Pods, which represent static Pods in the API.
 //!
-//! The [`Keeper`] says what is to be done, and does no two things at once for a Pod: a look that comes while the API
-//! server is still busy with the last one's request only has the Pod looked at again afterwards.
+//! The [`Keeper`] plans at most one request per Pod at a time. A Pod that changes meanwhile is checked again
+//! afterwards.
 
 use crate::api::{Api, Nodes, Pods};
 use crate::error::Error;
@@ -18,23 +18,23 @@ pub type Key = (String, String);
 /// Mirrors by namespace and name.
 pub type Mirrors = BTreeMap<Key, Arc<Pod>>;
 
-/// An API server that has not answered by then is asked anew.
+/// The timeout of a request, after which it is retried.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Creates what is missing, deletes what mirrors nothing (any more).
+/// Creates missing mirror Pods and deletes stale ones.
 pub struct Keeper {
     api: Option<(Arc<dyn Pods>, Arc<dyn Nodes>)>,
     node: String,
     limit: Duration,
-    /// Pods for which something is being done, and whether to look again when it is.
+    /// Pods with a request in flight, and whether to check them again afterwards.
     busy: BTreeMap<Key, bool>,
 }
 
-/// What is to be done for one Pod. It never fails: what did not work is logged, and found by the next look.
+/// The work for one Pod. Failures are logged, and retried by the next check.
 pub type Work = BoxFuture<'static, Key>;
 
 impl Keeper {
-    /// Of a node; one without an API server has nothing to do.
+    /// Without an API server it plans no work.
     pub fn new(api: &Api, node: &str) -> Self {
         Self {
             api: api.pods.clone().zip(api.nodes.clone()),
@@ -44,7 +44,7 @@ impl Keeper {
         }
     }
 
-    /// What is to be done now. Each piece is to be run to its end and then told to [`Keeper::done`].
+    /// Plans the work. The caller runs each item to completion and passes its key to [`Keeper::done`].
     pub fn look(&mut self, wanted: &[Arc<Pod>], mirrors: &Mirrors) -> Vec<Work> {
         let Some((pods, nodes)) = self.api.clone() else { return Vec::new() };
         let mut work: Vec<Work> = Vec::new();
@@ -66,7 +66,7 @@ impl Keeper {
         work
     }
 
-    /// A piece of work is over; is it time to look again?
+    /// Marks an item as finished, and returns whether to check again.
     pub fn done(&mut self, key: &Key) -> bool {
         self.busy.remove(key).unwrap_or_default()
     }
@@ -80,7 +80,7 @@ impl Keeper {
         let limit = self.limit;
         Some(Box::pin(async move {
             if tokio::time::timeout(limit, work).await.is_err() {
-                tracing::warn!(namespace = key.0, pod = key.1, "no answer from the API server about a mirror Pod");
+                tracing::warn!(namespace = key.0, pod = key.1, "mirror Pod request timed out");
             }
             key
         }))
@@ -104,7 +104,7 @@ async fn create(pods: Arc<dyn Pods>, nodes: Arc<dyn Nodes>, node: String, pod: A
     if let Some(hash) = annotations.get(view::CONFIG_HASH).cloned() {
         annotations.insert(view::CONFIG_MIRROR.into(), hash);
     }
-    // Whoever deletes the node deletes what it shows; a node may create no other Pods.
+    // The Node owns its mirror Pods, so they are deleted with it. A node may create no other Pods.
     match nodes.get(&node).await {
         Ok(owner) => mirror.metadata.owner_references = Some(vec![owned_by(&node, owner.metadata.uid)]),
         Err(error) => {
@@ -114,7 +114,7 @@ async fn create(pods: Arc<dyn Pods>, nodes: Arc<dyn Nodes>, node: String, pod: A
     }
     match pods.create(&mirror).await {
         Ok(_) | Err(Error::Exists(_)) => {}
-        Err(error) => tracing::warn!(%error, pod = view::name(&mirror), "a static Pod is not shown in the API"),
+        Err(error) => tracing::warn!(%error, pod = view::name(&mirror), "failed to create mirror Pod"),
     }
 }
 
@@ -132,7 +132,7 @@ fn owned_by(node: &str, uid: Option<String>) -> OwnerReference {
 async fn delete(pods: Arc<dyn Pods>, mirror: Arc<Pod>) {
     let (namespace, name, uid) = (view::namespace(&mirror), view::name(&mirror), view::uid(&mirror));
     if let Err(error) = pods.delete_now(namespace, name, uid).await {
-        tracing::warn!(%error, pod = name, "a mirror Pod was not deleted");
+        tracing::warn!(%error, pod = name, "failed to delete mirror Pod");
     }
 }
 

@@ -99,7 +99,7 @@ async fn settle() {
 }
 
 #[tokio::test]
-async fn while_the_api_server_hangs_it_is_asked_once_for_each_pod() {
+async fn each_pod_has_one_request_in_flight() {
     let server = Hanging::new();
     let mut keeper = keeper(&server);
     let wanted = [wanted("missing"), wanted("stale")];
@@ -127,7 +127,7 @@ async fn while_the_api_server_hangs_it_is_asked_once_for_each_pod() {
 }
 
 #[tokio::test]
-async fn one_that_never_answers_is_given_up_some_time() {
+async fn a_hanging_request_times_out() {
     let server = Hanging::new();
     let mut keeper = Keeper { limit: Duration::from_millis(20), ..keeper(&server) };
     let first = keeper.look(&[wanted("p")], &Mirrors::new());

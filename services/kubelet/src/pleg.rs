@@ -1,4 +1,4 @@
-//! What changed in the runtime: by looking once a second, and at once where the runtime tells.
+//! The Pod lifecycle event generator: relists the runtime every second, and follows its events if it has any.
 
 use crate::cri::{Cri, names};
 use crate::error::{Error, Result};
@@ -12,24 +12,24 @@ use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
 use trireme_proto::runtime::v1::ContainerEventResponse;
 
-/// Uids of Pods of which something changed.
+/// The UIDs of Pods that changed.
 pub type Changed = BTreeSet<String>;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// A runtime whose events cannot be had just now is asked for them again this often.
+/// The retry interval of a failed event stream.
 const WITHOUT_EVENTS: Duration = Duration::from_secs(60);
 
-/// When the runtime was last seen whole.
+/// The time of the last successful relist.
 pub type LastLook = watch::Receiver<Option<Instant>>;
 
-/// The task that looks.
+/// Relists the runtime periodically.
 pub async fn relist(cri: Cri, changed: mpsc::Sender<Changed>, last_look: watch::Sender<Option<Instant>>) {
     let mut known: Option<HashMap<String, (String, i32)>> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        match look(&cri).await {
+        match snapshot(&cri).await {
             Ok(seen) => {
                 last_look.send_replace(Some(Instant::now()));
                 let news = known.as_ref().map(|known| difference(known, &seen)).unwrap_or_default();
@@ -38,13 +38,13 @@ pub async fn relist(cri: Cri, changed: mpsc::Sender<Changed>, last_look: watch::
                     return;
                 }
             }
-            Err(error) => tracing::warn!(%error, "the container runtime can't be listed"),
+            Err(error) => tracing::warn!(%error, "failed to relist containers"),
         }
     }
 }
 
-/// Sandboxes and containers by id: whose they are, and their state.
-async fn look(cri: &Cri) -> Result<HashMap<String, (String, i32)>> {
+/// The Pod UID and the state of each sandbox and container, by ID.
+async fn snapshot(cri: &Cri) -> Result<HashMap<String, (String, i32)>> {
     let (sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
     let owner = |labels: HashMap<String, String>| labels.get(names::POD_UID).cloned().unwrap_or_default();
     let sandboxes = sandboxes.into_iter().map(|one| (one.id, (owner(one.labels), one.state)));
@@ -58,10 +58,10 @@ fn difference(before: &HashMap<String, (String, i32)>, now: &HashMap<String, (St
     new.chain(gone).map(|(_, (uid, _))| uid.clone()).filter(|uid| !uid.is_empty()).collect()
 }
 
-/// A runtime that may tell what happens to containers.
+/// A runtime that may have an event stream.
 #[async_trait]
 pub trait Teller: Send + Sync {
-    /// The runtime that is there now may be asked for events at all.
+    /// Whether the current runtime may support events.
     async fn may_tell(&self) -> Result<bool>;
     /// The events from now on.
     async fn events(&self) -> Result<BoxStream<'static, Result<ContainerEventResponse>>>;
@@ -80,32 +80,32 @@ impl Teller for Cri {
     }
 }
 
-/// The task that listens, where there is something to listen to. A runtime without events is not asked again: only when it
-/// was away, and may be another one.
+/// Follows the runtime's events. A runtime without events is checked again only after an outage, since it may have been
+/// upgraded.
 pub async fn listen(runtime: impl Teller, changed: mpsc::Sender<Changed>, mut condition: watch::Receiver<Condition>) {
     loop {
         if condition.wait_for(|now| now.runtime.is_ok()).await.is_err() {
             return;
         }
-        match hear(&runtime, &changed).await {
+        match forward_events(&runtime, &changed).await {
             Ok(()) if changed.is_closed() => return,
             Ok(()) => tokio::time::sleep(PERIOD).await,
             Err(Error::Cri { status, .. }) if status.code() == Code::Unimplemented => {
-                tracing::debug!("the runtime tells no container events; it is listed once a second");
+                tracing::debug!("runtime has no container events; relisting every second");
                 if condition.wait_for(|now| now.runtime.is_err()).await.is_err() {
                     return;
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "the runtime's container events cannot be had; it is listed once a second");
+                tracing::debug!(%error, "failed to watch container events; relisting every second");
                 tokio::time::sleep(WITHOUT_EVENTS).await;
             }
         }
     }
 }
 
-/// Hears events until they end, which is no error, or nobody wants to know.
-async fn hear(runtime: &impl Teller, changed: &mpsc::Sender<Changed>) -> Result<()> {
+/// Forwards events until the stream ends, which is no error, or the receiver is dropped.
+async fn forward_events(runtime: &impl Teller, changed: &mpsc::Sender<Changed>) -> Result<()> {
     if !runtime.may_tell().await? {
         let status = Box::new(Status::unimplemented("it is too old for events"));
         return Err(Error::Cri { call: "GetContainerEvents", status });
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_changed_is_news() {
+    fn only_changed_pods_are_reported() {
         let map = |entries: &[(&str, &str, i32)]| {
             entries.iter().map(|(id, uid, state)| ((*id).to_owned(), ((*uid).to_owned(), *state))).collect()
         };
@@ -188,7 +188,7 @@ mod tests {
 
     /// containerd logs an error for each such question.
     #[tokio::test]
-    async fn a_runtime_without_events_is_asked_again_when_it_was_away() {
+    async fn event_support_is_checked_again_after_an_outage() {
         assert_eq!(asked(false, 2).await, ["version", "events", "version", "events"]);
         assert_eq!(asked(true, 1).await, ["version", "version"]);
     }

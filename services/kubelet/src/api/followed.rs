@@ -1,7 +1,7 @@
-//! Single objects that Pods refer to, followed one by one: a node may not list all Secrets.
+//! Watches single objects that Pods refer to, since a node may not list all Secrets.
 //!
-//! One task owns the informers. An object is followed from the first time it is asked for until nobody has asked for a
-//! few minutes; a Pod's worker asks at least once a minute.
+//! One task owns the informers. An object is watched from its first use until it has been unused for a few minutes. A
+//! Pod's worker uses it at least once a minute.
 
 use crate::error::{Error, Result};
 use std::collections::HashMap;
@@ -13,9 +13,9 @@ use trireme_client::{Client, Informer, Known, ObjectKey, Tasks};
 
 const IDLE: Duration = Duration::from_secs(300);
 /// How long the first list of an object may take.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Ask<K> {
+struct Lookup<K> {
     key: ObjectKey,
     answer: oneshot::Sender<Informer<K>>,
 }
@@ -23,7 +23,7 @@ struct Ask<K> {
 /// Objects of one kind, by name.
 #[derive(Clone)]
 pub(super) struct Followed<K> {
-    asks: mpsc::Sender<Ask<K>>,
+    asks: mpsc::Sender<Lookup<K>>,
     what: &'static str,
 }
 
@@ -37,11 +37,11 @@ impl<K: Known> Followed<K> {
 
     pub(super) async fn get(&self, namespace: &str, name: &str) -> Result<Arc<K>> {
         let (answer, informer) = oneshot::channel();
-        let ask = Ask { key: ObjectKey::new(namespace, name), answer };
+        let ask = Lookup { key: ObjectKey::new(namespace, name), answer };
         let ended = || Error::Api(format!("{} cache: the kubelet is ending", self.what));
         self.asks.send(ask).await.map_err(|_| ended())?;
         let informer = informer.await.map_err(|_| ended())?;
-        tokio::time::timeout(PATIENCE, informer.synced()).await.map_err(|_| {
+        tokio::time::timeout(SYNC_TIMEOUT, informer.synced()).await.map_err(|_| {
             Error::Api(format!("failed to sync {} cache: timed out waiting for the condition", self.what))
         })?;
         let found = informer.store().find(namespace, name);
@@ -56,13 +56,13 @@ struct Owner<K> {
 }
 
 impl<K: Known> Owner<K> {
-    async fn run(mut self, mut asks: mpsc::Receiver<Ask<K>>) {
+    async fn run(mut self, mut asks: mpsc::Receiver<Lookup<K>>) {
         let mut sweep = tokio::time::interval(IDLE / 5);
         loop {
             tokio::select! {
                 ask = asks.recv() => {
-                    let Some(Ask { key, answer }) = ask else { return };
-                    // Whoever asked may have given up.
+                    let Some(Lookup { key, answer }) = ask else { return };
+                    // The caller may have been cancelled.
                     let _ = answer.send(self.follow(key));
                 }
                 _ = sweep.tick() => self.informers.retain(|_, (_, used)| used.elapsed() < IDLE),

@@ -1,6 +1,6 @@
-//! The API server, through the house's client.
+//! The implementation for a real API server.
 
-use super::followed::{Followed, PATIENCE};
+use super::followed::{Followed, SYNC_TIMEOUT};
 use super::{Api, Events, Nodes, Objects, Pods};
 use crate::error::{Error, Result};
 use crate::pod::view::{self, Role};
@@ -32,9 +32,9 @@ pub struct Live {
     secrets: Followed<Secret>,
     runtime_classes: Followed<RuntimeClass>,
     tasks: Tasks,
-    /// Followed from the first Pod on that needs them.
+    /// Started when the first Pod needs it.
     trust_bundles: OnceLock<Informer<ClusterTrustBundle>>,
-    /// The same; those of this node's Pods.
+    /// Likewise, and limited to this node's Pods.
     certificate_requests: OnceLock<Informer<PodCertificateRequest>>,
 }
 
@@ -62,7 +62,7 @@ impl Live {
     }
 }
 
-fn has_answer(request: &PodCertificateRequest) -> bool {
+fn is_decided(request: &PodCertificateRequest) -> bool {
     let conditions = request.status.as_ref().and_then(|status| status.conditions.as_ref());
     conditions.is_some_and(|conditions| !conditions.is_empty())
 }
@@ -118,7 +118,7 @@ impl Objects for Live {
     async fn trust_bundles(&self) -> Result<Vec<Arc<ClusterTrustBundle>>> {
         let informer = self.trust_bundles.get_or_init(|| Informer::builder(&self.client).start(&self.tasks));
         let late = |_| Error::Api("ClusterTrustBundle informer has not yet synced".into());
-        tokio::time::timeout(PATIENCE, informer.synced()).await.map_err(late)?;
+        tokio::time::timeout(SYNC_TIMEOUT, informer.synced()).await.map_err(late)?;
         Ok(informer.store().list())
     }
 
@@ -139,15 +139,15 @@ impl Objects for Live {
         &self,
         namespace: &str,
         name: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Arc<PodCertificateRequest>> {
         let informer = self.certificate_requests.get_or_init(|| {
             Informer::builder(&self.client).fields(format!("spec.nodeName={}", self.node)).start(&self.tasks)
         });
         let key = ObjectKey::new(namespace, name);
-        let answered = informer.until(&key, |request| request.is_some_and(has_answer));
-        // Without an answer it is given back as it is.
-        let _late = tokio::time::timeout(patience, answered).await;
+        let answered = informer.until(&key, |request| request.is_some_and(is_decided));
+        // After the timeout, the request is returned unsigned.
+        let _late = tokio::time::timeout(timeout, answered).await;
         let found = informer.store().get(&key);
         found.ok_or_else(|| Error::NotFound(format!("podcertificaterequest \"{name}\" not found")))
     }
@@ -164,7 +164,7 @@ impl Pods for Live {
         let params = DeleteParams::uid(uid).grace(0);
         match self.client.namespaced::<Pod>(namespace).delete(name, &params).await {
             Ok(_) => Ok(()),
-            // Gone already, or another one by that name.
+            // Already deleted, or replaced by another Pod with that name.
             Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
             Err(error) => Err(error.into()),
         }

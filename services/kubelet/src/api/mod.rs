@@ -1,5 +1,4 @@
-//! What the kubelet asks of the API server, as small traits: the rest of the crate knows no client, so that a kubelet
-//! without an API server (static Pods only) and tests need none.
+//! The kubelet's use of the API server, as small traits, so that a standalone kubelet and tests need no client.
 
 mod followed;
 mod live;
@@ -46,7 +45,7 @@ pub trait Objects: Send + Sync {
         Err(Error::Pod("couldn't get the node, no kubeClient defined".into()))
     }
 
-    /// What the runtime calls a RuntimeClass. Without an API server all are the runtime's default.
+    /// The handler of a RuntimeClass. Without an API server it is always the default handler.
     async fn runtime_handler(&self, class: &str) -> Result<String> {
         let _ = class;
         Ok(String::new())
@@ -57,25 +56,25 @@ pub trait Objects: Send + Sync {
         Err(Error::Pod("ClusterTrustBundle projection is not supported in static kubelet mode".into()))
     }
 
-    /// Asks a signer for a Pod's certificate. What the request says of node and service account but their names is filled in.
+    /// Creates a certificate request for a Pod, and fills in the identity of the node and the service account.
     async fn request_certificate(&self, request: PodCertificateRequest) -> Result<PodCertificateRequest> {
         let pod = request.spec.pod_name;
         Err(Error::Pod(format!("couldn't request a certificate for pod {pod}, no kubeClient defined")))
     }
 
-    /// A request for a certificate as soon as its signer answered it, or as it is after `patience`.
+    /// Waits until a signer has processed the request, or returns it unchanged after the timeout.
     async fn certificate_request(
         &self,
         namespace: &str,
         name: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Arc<PodCertificateRequest>> {
-        let _ = patience;
+        let _ = timeout;
         Err(Error::NotFound(format!("podcertificaterequest {namespace}/{name} not found")))
     }
 }
 
-/// Asks for objects side by side, so that they are at hand when they are needed one by one.
+/// Fetches objects concurrently, so that later lookups find them cached.
 pub async fn warm(objects: &dyn Objects, namespace: &str, maps: BTreeSet<&str>, secrets: BTreeSet<&str>) {
     tokio::join!(
         join_all(maps.into_iter().map(|name| objects.config_map(namespace, name))),
@@ -88,7 +87,7 @@ pub async fn warm(objects: &dyn Objects, namespace: &str, maps: BTreeSet<&str>, 
 pub trait Pods: Send + Sync {
     /// Patches its status (strategic merge).
     async fn patch_status(&self, namespace: &str, name: &str, patch: Value) -> Result<Pod>;
-    /// Deletes it for good, if it still is the one with this uid.
+    /// Deletes it without a grace period, if it still has this UID.
     async fn delete_now(&self, namespace: &str, name: &str, uid: &str) -> Result<()>;
     /// Creates a mirror Pod.
     async fn create(&self, pod: &Pod) -> Result<Pod>;
@@ -107,7 +106,7 @@ pub trait Nodes: Send + Sync {
     async fn patch_status(&self, name: &str, patch: Value) -> Result<Node>;
     /// The node's Lease.
     async fn lease(&self, name: &str) -> Result<Lease>;
-    /// Makes the Lease.
+    /// Creates the Lease.
     async fn create_lease(&self, lease: &Lease) -> Result<Lease>;
     /// Renews the Lease.
     async fn update_lease(&self, lease: &Lease) -> Result<Lease>;
@@ -121,16 +120,16 @@ pub trait Events: Send + Sync {
     fn node(&self, warning: bool, reason: &'static str, message: String);
 }
 
-/// All of it.
+/// All of the kubelet's API clients.
 #[derive(Clone)]
 pub struct Api {
     /// See [`Objects`].
     pub objects: Arc<dyn Objects>,
-    /// See [`Pods`]; none when standing alone.
+    /// See [`Pods`]; `None` in standalone mode.
     pub pods: Option<Arc<dyn Pods>>,
-    /// See [`Nodes`]; none when standing alone.
+    /// See [`Nodes`]; `None` in standalone mode.
     pub nodes: Option<Arc<dyn Nodes>>,
-    /// Who may talk to the kubelet's port; none when standing alone.
+    /// Authenticates and authorizes requests to the kubelet; `None` in standalone mode.
     pub reviews: Option<Arc<dyn Reviews>>,
     /// See [`Events`].
     pub events: Arc<dyn Events>,

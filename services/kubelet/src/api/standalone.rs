@@ -8,12 +8,12 @@ use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use std::sync::Arc;
 
-/// Has no objects, and tells events to the log.
+/// Has no objects, and writes events to the log.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Standalone;
 
 impl Standalone {
-    /// The API of a kubelet that stands alone.
+    /// The API of a standalone kubelet.
     pub fn api() -> Api {
         Api { objects: Arc::new(Self), pods: None, nodes: None, reviews: None, events: Arc::new(Self) }
     }
@@ -45,6 +45,6 @@ impl Events for Standalone {
     }
 
     fn node(&self, warning: bool, reason: &'static str, message: String) {
-        tracing::info!(warning, reason, message, "event of the node");
+        tracing::info!(warning, reason, message, "node event");
     }
 }

@@ -1,4 +1,4 @@
-//! One probe, once.
+//! A single probe attempt.
 
 use super::http::{self, Target};
 use crate::cri::Cri;
@@ -12,13 +12,13 @@ use tokio::net::TcpStream;
 /// Why a probe did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// The container said no.
+    /// The container failed the check.
     Failed(String),
-    /// The question could not be asked.
+    /// The check could not be run.
     Errored(String),
 }
 
-/// What is to be done to ask.
+/// The action of a probe.
 #[derive(Debug, Clone)]
 pub enum Check {
     /// Run a command in the container.
@@ -56,7 +56,7 @@ impl Check {
         Err(Failure::Errored(format!("missing probe handler for {}", container.name)))
     }
 
-    /// Asks.
+    /// Runs the check.
     pub async fn run(&self, cri: &Cri, container_id: &str, timeout: Duration) -> Result<(), Failure> {
         match self {
             Self::Exec(command) => exec(cri, container_id, command, timeout).await,
@@ -105,7 +105,7 @@ async fn tcp(host: &str, port: u16, timeout: Duration) -> Result<(), Failure> {
     connect(host, port, timeout).await.map(|_| ()).map_err(Failure::Failed)
 }
 
-/// Connects, and says what went wrong in the words of Go's dialer, which users know.
+/// Connects, and words errors as Go's dialer does, since users know those messages.
 pub(super) async fn connect(host: &str, port: u16, timeout: Duration) -> Result<TcpStream, String> {
     let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
     match tokio::time::timeout(timeout, TcpStream::connect((host, port))).await {

@@ -15,7 +15,7 @@ const MAX_REDIRECTS: usize = 10;
 const PROBE_AGENT: &str = "kube-probe/1.37";
 const HOOK_AGENT: &str = "kube-lifecycle/1.37";
 
-/// Where to GET.
+/// The target of a GET.
 #[derive(Debug, Clone)]
 pub struct Target {
     url: url::Url,
@@ -38,7 +38,7 @@ impl Target {
     }
 }
 
-/// 2xx and 3xx are good; redirects on the same host are followed.
+/// 2xx and 3xx count as success. Redirects to the same host are followed.
 pub async fn probe(target: &Target, timeout: Duration) -> Result<(), Failure> {
     let late = || {
         Failure::Failed(format!(
@@ -126,7 +126,7 @@ where
     let answer = answer.map_err(|error| error.to_string())?;
     let status = answer.status();
     let location = answer.headers().get("location").and_then(|value| value.to_str().ok()).map(str::to_owned);
-    // The container should not see its answer cut off; what it has to say beyond a few KiB is not read.
+    // Read a few KiB of the body, so that the container does not see a short response cut off.
     drop(Limited::new(answer.into_body(), MAX_BODY).collect().await);
     connection.abort();
     Ok((status, location))

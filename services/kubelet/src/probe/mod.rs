@@ -1,7 +1,7 @@
-//! Probes: is a container started, alive, ready?
+//! Startup, liveness and readiness probes.
 //!
-//! Each probe of a running container is one task (`Watcher`), which owns its counters and reports a result only when
-//! it changes. The Pod's worker starts and ends the tasks after every sync and owns the [`Results`].
+//! Each probe of a running container is one task (`Watcher`), which reports a result only when it changes. The Pod's
+//! worker starts and stops the tasks after every sync, and owns the [`Results`].
 
 mod check;
 pub mod http;
@@ -17,19 +17,19 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What is asked.
+/// The kind of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
-    /// Has it started? Until then the others wait.
+    /// Holds back the other probes until it succeeds.
     Startup,
-    /// May it get traffic?
+    /// Decides whether the container gets traffic.
     Readiness,
-    /// Must it be restarted?
+    /// Decides whether the container is restarted.
     Liveness,
 }
 
 impl Kind {
-    /// As events name it.
+    /// The name in events.
     pub fn title(self) -> &'static str {
         match self {
             Self::Startup => "Startup",
@@ -44,7 +44,7 @@ impl Kind {
 pub struct Outcome {
     /// The runtime's id of the container.
     pub container_id: String,
-    /// Of which probe.
+    /// The kind of the probe.
     pub kind: Kind,
     /// Success, by the probe's thresholds.
     pub success: bool,
@@ -64,14 +64,14 @@ pub(crate) struct Observation {
 /// Called after every run of a probe.
 pub(crate) type Observer = Arc<dyn Fn(Observation) + Send + Sync>;
 
-/// What the probes of a Pod have found so far; no entry: nothing yet.
+/// The latest results of a Pod's probes. A probe without a result has no entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Results {
     known: HashMap<(String, Kind), bool>,
 }
 
 impl Results {
-    /// Keeps a result; says whether it is news.
+    /// Stores a result, and returns whether it changed.
     pub fn set(&mut self, outcome: Outcome) -> bool {
         self.known.insert((outcome.container_id, outcome.kind), outcome.success) != Some(outcome.success)
     }
@@ -85,17 +85,17 @@ impl Results {
         self.known.get(&(id.to_owned(), kind)).copied()
     }
 
-    /// Of the startup probe.
+    /// The result of the startup probe.
     pub fn startup(&self, id: &str) -> Option<bool> {
         self.get(id, Kind::Startup)
     }
 
-    /// Of the readiness probe.
+    /// The result of the readiness probe.
     pub fn readiness(&self, id: &str) -> Option<bool> {
         self.get(id, Kind::Readiness)
     }
 
-    /// Of the liveness probe.
+    /// The result of the liveness probe.
     pub fn liveness(&self, id: &str) -> Option<bool> {
         self.get(id, Kind::Liveness)
     }

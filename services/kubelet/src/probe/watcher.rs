@@ -1,4 +1,4 @@
-//! The tasks that ask again and again.
+//! The tasks that run probes periodically.
 
 use super::{Check, Failure, Kind, Observation, Observer, Outcome, Results};
 use crate::api::Events;
@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// An error is asked again at once, a few times, before it counts.
+/// How often a check that cannot be run is attempted in one period.
 const ATTEMPTS: usize = 3;
 
 /// Called when a result changed.
 pub type Report = Arc<dyn Fn(Outcome) + Send + Sync>;
 
-/// The probe tasks of one Pod. Dropping it ends them.
+/// The probe tasks of one Pod. Dropping it cancels them.
 #[derive(Default)]
 pub struct Watchers {
     tasks: HashMap<(String, Kind), JoinHandle<()>>,
@@ -31,8 +31,7 @@ impl Watchers {
         Self { tasks: HashMap::new(), observer: Some(observer) }
     }
 
-    /// Starts tasks of containers that run, and ends those of containers that no longer do. While the Pod is being
-    /// stopped only readiness is asked.
+    /// Starts the tasks of running containers and cancels the others. A terminating Pod has only readiness probes.
     pub fn adjust(
         &mut self,
         pod: &Arc<Pod>,
@@ -72,7 +71,7 @@ impl Watchers {
         for (key, (container, probe, started_at)) in wanted {
             self.tasks.entry(key.clone()).or_insert_with(|| {
                 let (container_id, kind) = key;
-                let question = Asked {
+                let question = ContainerProbe {
                     container: container.clone(),
                     container_id: container_id.clone(),
                     probe: probe.clone(),
@@ -120,14 +119,14 @@ fn running<'a>(pod: &Pod, state: &'a PodState) -> Vec<(Container, &'a crate::cri
         .collect()
 }
 
-/// What is asked of a container, once.
+/// One attempt of a probe.
 #[async_trait]
 trait Question: Send + Sync {
-    async fn ask(&self, timeout: Duration) -> Result<(), Failure>;
+    async fn attempt(&self, timeout: Duration) -> Result<(), Failure>;
 }
 
-/// Its probe, of a container in the runtime.
-struct Asked {
+/// A probe of a container in the runtime.
+struct ContainerProbe {
     container: Container,
     container_id: String,
     probe: Probe,
@@ -136,8 +135,8 @@ struct Asked {
 }
 
 #[async_trait]
-impl Question for Asked {
-    async fn ask(&self, timeout: Duration) -> Result<(), Failure> {
+impl Question for ContainerProbe {
+    async fn attempt(&self, timeout: Duration) -> Result<(), Failure> {
         Check::of(&self.probe, &self.container, &self.ip)?.run(&self.cri, &self.container_id, timeout).await
     }
 }
@@ -184,22 +183,21 @@ impl Watcher {
         let mut run = Run::default();
         loop {
             ticks.tick().await;
-            if self.look(&mut run, seconds(self.probe.timeout_seconds, 1)).await {
+            if self.run_period(&mut run, seconds(self.probe.timeout_seconds, 1)).await {
                 return;
             }
         }
     }
 
-    /// Asks, counts, and reports what has changed; says whether there is no need to ask again.
-    async fn look(&self, run: &mut Run, timeout: Duration) -> bool {
+    /// Runs the probe and reports a changed result. Returns whether the task is finished.
+    async fn run_period(&self, run: &mut Run, timeout: Duration) -> bool {
         let started = Instant::now();
-        let success = self.ask(timeout).await;
+        let success = self.attempt(timeout).await;
         if let Some(observe) = &self.observer {
             let (pod, container) = (self.pod.clone(), self.container.clone());
             observe(Observation { pod, container, kind: self.kind, success, duration: started.elapsed() });
         }
-        // An attempt that told nothing counts for nothing, as upstream's prober has it: while the runtime is away nobody
-        // knows how a container is, and none may be killed for that.
+        // As upstream, an attempt that could not be run does not count, so a runtime outage kills no container.
         let Some(success) = success else { return false };
         let threshold = if success { self.probe.success_threshold } else { self.probe.failure_threshold.or(Some(3)) };
         if run.count(success) < threshold.unwrap_or(1).max(1) {
@@ -207,7 +205,7 @@ impl Watcher {
         }
         let outcome = Outcome { container_id: self.container_id.clone(), kind: self.kind, success };
         (self.report)(outcome);
-        // A container that is to be restarted, or that has started, is asked no more.
+        // Probing stops after a liveness failure, and after any startup result.
         match self.kind {
             Kind::Startup => true,
             Kind::Liveness => !success,
@@ -222,26 +220,26 @@ impl Watcher {
         delay.saturating_sub(Duration::from_nanos(u64::try_from(age).unwrap_or_default()))
     }
 
-    /// How the container is; nothing if no attempt told.
-    async fn ask(&self, timeout: Duration) -> Option<bool> {
+    /// Whether the check succeeded, or `None` if it could not be run.
+    async fn attempt(&self, timeout: Duration) -> Option<bool> {
         let mut last = None;
         for _ in 0..ATTEMPTS {
-            match self.question.ask(timeout).await {
+            match self.question.attempt(timeout).await {
                 Ok(()) => return Some(true),
                 Err(Failure::Failed(output)) => {
-                    self.tell(format!("{} probe failed: {output}", self.kind.title()));
+                    self.record_failure(format!("{} probe failed: {output}", self.kind.title()));
                     return Some(false);
                 }
                 Err(Failure::Errored(error)) => last = Some(error),
             }
         }
         if let Some(error) = last {
-            self.tell(format!("{} probe errored and resulted in unknown state: {error}", self.kind.title()));
+            self.record_failure(format!("{} probe errored and resulted in unknown state: {error}", self.kind.title()));
         }
         None
     }
 
-    fn tell(&self, message: String) {
+    fn record_failure(&self, message: String) {
         self.events.pod(&self.pod, Some(&self.container), true, "Unhealthy", message);
     }
 }

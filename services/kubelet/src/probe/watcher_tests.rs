@@ -6,7 +6,7 @@ struct Script(Arc<Mutex<std::vec::IntoIter<Result<(), Failure>>>>);
 
 #[async_trait]
 impl Question for Script {
-    async fn ask(&self, _: Duration) -> Result<(), Failure> {
+    async fn attempt(&self, _: Duration) -> Result<(), Failure> {
         self.0.lock().unwrap().next().expect("the script goes on")
     }
 }
@@ -51,7 +51,7 @@ async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>
     };
     let mut run = Run::default();
     while !script.lock().unwrap().as_slice().is_empty() {
-        if watcher.look(&mut run, Duration::from_secs(1)).await {
+        if watcher.run_period(&mut run, Duration::from_secs(1)).await {
             break;
         }
     }
@@ -61,7 +61,7 @@ async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>
 }
 
 #[tokio::test]
-async fn a_probe_that_could_not_run_says_nothing_of_the_container() {
+async fn a_probe_that_could_not_run_has_no_result() {
     for kind in [Kind::Liveness, Kind::Readiness, Kind::Startup] {
         // Each look takes three attempts; none of five looks told anything.
         let (reported, told) = watched(kind, 1, &"???".repeat(5)).await;
@@ -72,7 +72,7 @@ async fn a_probe_that_could_not_run_says_nothing_of_the_container() {
 }
 
 #[tokio::test]
-async fn what_was_known_before_stays_as_it_was() {
+async fn an_error_keeps_the_previous_result() {
     let (reported, _) = watched(Kind::Readiness, 1, "+??????").await;
     assert_eq!(reported, [true]);
     // Neither does it end a run of failures, nor is it one of them.
@@ -89,14 +89,14 @@ async fn an_attempt_that_could_not_run_is_made_again_at_once() {
 }
 
 #[tokio::test]
-async fn a_runtime_that_is_away_is_no_answer() {
-    let question = Asked {
+async fn a_runtime_outage_is_not_a_probe_failure() {
+    let question = ContainerProbe {
         container: Container { name: "c".into(), ..Container::default() },
         container_id: "id".into(),
         probe: serde_json::from_value(serde_json::json!({"exec": {"command": ["true"]}})).unwrap(),
         ip: "127.0.0.1".into(),
         cri: Cri::absent(),
     };
-    let answer = question.ask(Duration::from_secs(1)).await;
+    let answer = question.attempt(Duration::from_secs(1)).await;
     assert!(matches!(answer, Err(Failure::Errored(_))), "{answer:?}");
 }
