@@ -16,7 +16,7 @@ const PAGES: usize = 4;
 const CERTIFICATES: usize = 10;
 
 /// A list that says something about the subject.
-struct Around {
+struct RelatedList {
     kind: &'static str,
     path: String,
     /// Whether it holds all of the kind that matter.
@@ -73,6 +73,10 @@ pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name:
                 facts.calls.push(Call { request, purpose: Purpose::Surroundings, outcome });
             }
         }
+    }
+    if trireme_diagnosis::needs_other_pods(&facts) {
+        // Without permission for this, the diagnosis only lacks the other Pod's name.
+        (facts.other_pods, _) = all(api, "/api/v1/pods").await;
     }
     facts
 }
@@ -135,9 +139,9 @@ fn items(list: &serde_json::Value) -> Vec<Object> {
 }
 
 /// The Secrets that an Ingress names, each by itself, so that no other Secret is read.
-fn certificates(ingress: &Object, namespace: &str) -> Vec<Around> {
+fn certificates(ingress: &Object, namespace: &str) -> Vec<RelatedList> {
     let entries = ingress.0["spec"]["tls"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let secret = |name: &str| Around {
+    let secret = |name: &str| RelatedList {
         kind: "Secret",
         path: format!(
             "/api/v1/namespaces/{}/secrets?fieldSelector=metadata.name%3D{}",
@@ -150,19 +154,19 @@ fn certificates(ingress: &Object, namespace: &str) -> Vec<Around> {
 }
 
 /// What says something about an object of this kind.
-fn around(kind: &str, namespace: &str, name: &str) -> Vec<Around> {
+fn around(kind: &str, namespace: &str, name: &str) -> Vec<RelatedList> {
     let (namespace, name) = (escape(namespace), escape(name));
-    let own = |kind, group: &str, plural: &str| Around {
+    let own = |kind, group: &str, plural: &str| RelatedList {
         kind,
         path: format!("/{group}/namespaces/{namespace}/{plural}"),
         whole: true,
     };
-    let cluster = |kind, path: &str| Around { kind, path: path.to_owned(), whole: true };
+    let cluster = |kind, path: &str| RelatedList { kind, path: path.to_owned(), whole: true };
     let dns =
-        |kind, query: &str| Around { kind, path: format!("/api/v1/namespaces/kube-system/{query}"), whole: false };
+        |kind, query: &str| RelatedList { kind, path: format!("/api/v1/namespaces/kube-system/{query}"), whole: false };
     let leases = |namespace: &str| {
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases");
-        Around { kind: "Lease", path, whole: true }
+        RelatedList { kind: "Lease", path, whole: true }
     };
     let pods = || own("Pod", "api/v1", "pods");
     let events = || own("Event", "api/v1", "events");
@@ -189,7 +193,7 @@ fn around(kind: &str, namespace: &str, name: &str) -> Vec<Around> {
             lists.push(leases("kube-node-lease"));
             // What a drain would evict, and what may keep it.
             let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}");
-            lists.push(Around { kind: "Pod", path, whole: false });
+            lists.push(RelatedList { kind: "Pod", path, whole: false });
             lists.push(cluster("PodDisruptionBudget", "/apis/policy/v1/poddisruptionbudgets"));
         }
         "Pod" => {
@@ -199,6 +203,7 @@ fn around(kind: &str, namespace: &str, name: &str) -> Vec<Around> {
             lists.extend(nodes());
             lists.extend(storage());
         }
+        "PersistentVolume" => lists.push(cluster("Node", "/api/v1/nodes")),
         "PersistentVolumeClaim" | "PodDisruptionBudget" => {
             lists.extend([events(), pods()]);
             lists.extend(nodes());
@@ -209,6 +214,9 @@ fn around(kind: &str, namespace: &str, name: &str) -> Vec<Around> {
             lists.extend(makers());
             lists.extend(nodes());
             lists.extend(storage());
+            lists.push(own("NetworkPolicy", "apis/networking.k8s.io/v1", "networkpolicies"));
+            let path = format!("/api/v1/namespaces?fieldSelector=metadata.name%3D{namespace}");
+            lists.push(RelatedList { kind: "Namespace", path, whole: false });
             lists.push(dns("Service", "services?fieldSelector=metadata.name%3Dkube-dns"));
             lists.push(dns("Pod", "pods?labelSelector=k8s-app%3Dkube-dns"));
         }

@@ -29,8 +29,8 @@ pub(crate) fn answer(facts: &Facts, object: &Object) -> Answer {
         return warnings.max_by_key(|event| event.event_last()).into_iter().fold(answer, Answer::event);
     }
     let answer = Answer::new(Component::None, "Healthy", format!("Nothing is blocking {object}{}.", state(object)));
-    let hint = if object.kind() == "Service" { service::hint(facts, object) } else { None };
-    hint.into_iter().fold(answer, Answer::next)
+    let hints = if object.kind() == "Service" { service::hints(facts, object) } else { Vec::new() };
+    hints.into_iter().fold(answer, Answer::next)
 }
 
 /// What was not checked, as the end of a sentence.

@@ -1,4 +1,4 @@
-//! The answer: who holds it up, why, since when, and what shows it.
+//! A diagnosis: the component that blocks an object, the reason, the start time and the evidence.
 
 use std::fmt;
 
@@ -12,12 +12,12 @@ use crate::object::{Condition, Object};
 /// The reason of an answer that found no fault, but could not check everything.
 pub(crate) const NOT_CHECKED: &str = "NotChecked";
 
-/// Who can hold an object up.
+/// A component that can block an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Component {
-    /// What the user gave or asked for.
+    /// The user's request or spec.
     Client,
     Authentication,
     Authorization,
@@ -36,40 +36,40 @@ pub enum Component {
     Proxy,
     Dns,
     Node,
-    /// The program in the container.
+    /// The application in the container.
     Workload,
-    /// Nobody: nothing is wrong.
+    /// No fault was found.
     None,
     Recorder,
 }
 
-/// What holds an object up.
+/// The diagnosis of an object.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Answer {
-    /// Who.
+    /// The component at fault.
     pub component: Component,
-    /// One word, Kubernetes' own where it has one.
+    /// A CamelCase reason: Kubernetes' own where it has one.
     pub reason: String,
-    /// For people.
+    /// The human-readable explanation.
     pub sentence: String,
     /// Since when, if that is known.
     #[serde(serialize_with = "seconds")]
     pub since: Option<Timestamp>,
-    /// What shows it, the most telling first.
+    /// The evidence, most relevant first.
     pub evidence: Vec<Evidence>,
-    /// What the reader can do, or look at.
+    /// Suggested next steps.
     pub next: Vec<String>,
 }
 
-/// One thing that was seen.
+/// One observation that supports a diagnosis.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Evidence {
     /// Where it comes from.
     pub kind: Source,
-    /// Which one.
+    /// The object or request that it refers to.
     #[serde(rename = "ref")]
     pub reference: String,
-    /// What it says.
+    /// The observed text.
     pub text: String,
 }
 
@@ -108,6 +108,12 @@ impl Answer {
         self
     }
 
+    /// Appends a sentence that names the cause.
+    pub(crate) fn because(mut self, cause: &str) -> Self {
+        self.sentence = format!("{}. {cause}", self.sentence.trim_end_matches('.'));
+        self
+    }
+
     pub(crate) fn next(mut self, step: impl Into<String>) -> Self {
         self.next.push(step.into());
         self
@@ -121,14 +127,14 @@ impl Answer {
         self
     }
 
-    /// An event shows it, and says since when.
+    /// Adds an event as evidence, and takes the start time from it.
     pub(crate) fn event(self, event: &Object) -> Self {
         let since = event.event_began();
         let reference = format!("{} {}", event.regarding(), event.text("/reason"));
         self.since(since).evidence(Source::Event, reference, event.note())
     }
 
-    /// A condition shows it, and says since when.
+    /// Adds a condition as evidence, and takes the start time from it.
     pub(crate) fn condition(self, object: &Object, condition: &Condition<'_>) -> Self {
         let text = match condition.message {
             "" => format!("{} {}", condition.status, condition.reason),
@@ -137,17 +143,17 @@ impl Answer {
         self.since(condition.since).evidence(Source::Condition, format!("{object} {}", condition.kind), text)
     }
 
-    /// A field of an object shows it.
+    /// Adds a field of an object as evidence.
     pub(crate) fn field(self, object: &Object, path: &str, text: impl Into<String>) -> Self {
         self.evidence(Source::Field, format!("{object} {path}"), text)
     }
 
-    /// A check of the API server shows it, which that says is failing.
+    /// Adds a failing `/readyz` check as evidence.
     pub(crate) fn check(self, check: &str) -> Self {
         self.evidence(Source::Audit, "GET /readyz".to_owned(), format!("the check {check} fails"))
     }
 
-    /// An answer of the API server shows it.
+    /// Adds a failed request as evidence.
     pub(crate) fn call(self, call: &Call, text: impl Into<String>) -> Self {
         self.evidence(Source::Audit, call.request.clone(), text)
     }

@@ -1,4 +1,4 @@
-//! A HorizontalPodAutoscaler: whether it finds what it scales, and what it measures.
+//! A HorizontalPodAutoscaler: whether its target and its metrics are available.
 
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
@@ -7,13 +7,13 @@ use crate::object::{Condition, Object};
 use crate::words::quoted;
 use crate::{refusal, workload};
 
-/// The conditions without which it does nothing, in the order in which its controller comes to them.
+/// The conditions that scaling needs, in the order that the controller evaluates them.
 const NEEDED: [&str; 2] = ["AbleToScale", "ScalingActive"];
 
 /// The seconds within which a controller with the default sync period has evaluated a change.
 const EVALUATED_WITHIN: i64 = 30;
 
-/// What keeps it from scaling.
+/// Why it cannot scale.
 pub(crate) fn answer(facts: &Facts, scaler: &Object) -> Option<Answer> {
     unevaluated(facts, scaler).or_else(|| failing(facts, scaler))
 }

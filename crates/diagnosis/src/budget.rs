@@ -1,4 +1,4 @@
-//! PodDisruptionBudgets: whether a Pod may be evicted now, as the API server decides it, and whose drain waits for that.
+//! PodDisruptionBudgets: whether the API server would allow an eviction now, and which drain is blocked.
 
 use trireme_machinery::labels::Selector;
 use trireme_machinery::meta::MIRROR;
@@ -9,7 +9,7 @@ use crate::object::Object;
 use crate::words::quoted;
 use crate::{pod, workload};
 
-/// Why a budget lets no Pod go.
+/// Why a budget allows no disruption.
 pub(crate) fn answer(facts: &Facts, budget: &Object) -> Option<Answer> {
     if is_unseen(budget) {
         let answer = workload::controllers(facts, budget, "has not counted its Pods yet, so it allows no evictions");
@@ -24,7 +24,7 @@ pub(crate) fn answer(facts: &Facts, budget: &Object) -> Option<Answer> {
     let ended = |pod: &Object| matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
     let unready: Vec<&Object> =
         facts.all("Pod").filter(|pod| covers(budget, pod) && !ended(pod) && !pod::is_ready(pod)).collect();
-    // Once these are well, it may let one go.
+    // Once these Pods are healthy, the budget may allow a disruption.
     if let Some(cause) = workload::of_pods(facts, &unready) {
         return Some(cause.condition(budget, &refuses));
     }
@@ -36,7 +36,7 @@ pub(crate) fn answer(facts: &Facts, budget: &Object) -> Option<Answer> {
     Some(answer.next("add a replica or relax the budget"))
 }
 
-/// A node that is well takes no new Pods, and may wait for its own to go.
+/// A healthy node that is cordoned, and whose drain may be blocked.
 pub(crate) fn cordoned(facts: &Facts, node: &Object) -> Option<Answer> {
     if node.at("/spec/unschedulable") != true {
         return None;
@@ -62,7 +62,7 @@ pub(crate) fn cordoned(facts: &Facts, node: &Object) -> Option<Answer> {
     Some(answer.next(format!("kubectl uncordon {}", quoted(node.name()))))
 }
 
-/// A Pod that a drain of the node cannot evict now, and the budget that keeps it.
+/// A Pod that a drain of the node cannot evict now, and the budget that protects it.
 fn keeper<'a>(facts: &'a Facts, node: &Object) -> Option<(&'a Object, &'a Object)> {
     let leaves = |pod: &&Object| {
         let is_daemon = |owner: &serde_json::Value| owner["kind"] == "DaemonSet" && owner["controller"] == true;
@@ -75,7 +75,7 @@ fn keeper<'a>(facts: &'a Facts, node: &Object) -> Option<(&'a Object, &'a Object
     })
 }
 
-/// Whether its status is not of what it asks for now: the API server evicts nothing then.
+/// Whether its status is behind its spec, in which case the API server evicts nothing.
 fn is_unseen(budget: &Object) -> bool {
     budget.number("/status/observedGeneration").unwrap_or_default()
         < budget.number("/metadata/generation").unwrap_or_default()
@@ -95,7 +95,7 @@ fn covers(budget: &Object, pod: &Object) -> bool {
     budget.namespace() == pod.namespace() && selector.is_ok_and(|selector| selector.matches(&pod.labels()))
 }
 
-/// Budgets are for what runs: this may be evicted whatever they say.
+/// Whether the Pod may be evicted regardless of budgets, which protect only running Pods.
 fn is_free(pod: &Object) -> bool {
     pod.deleted().is_some() || matches!(pod.text("/status/phase"), "Succeeded" | "Failed" | "Pending")
 }
@@ -103,7 +103,7 @@ fn is_free(pod: &Object) -> bool {
 fn keeps(budget: &Object, pod: &Object) -> bool {
     let number = |field: &str| budget.number(&format!("/status/{field}")).unwrap_or_default();
     let (healthy, wanted) = (number("currentHealthy"), number("desiredHealthy"));
-    // One that is not ready is not counted, so nothing is lost with it.
+    // An unready Pod does not count as healthy, so evicting it does not affect the budget.
     let counts_not = !pod::is_ready(pod)
         && (budget.text("/spec/unhealthyPodEvictionPolicy") == "AlwaysAllow" || (wanted > 0 && healthy >= wanted));
     !is_free(pod) && !counts_not && (is_unseen(budget) || number("disruptionsAllowed") <= 0)

@@ -1,4 +1,4 @@
-//! The caller's own calls: whoever is refused at the door knows what holds him up.
+//! Failures of the caller's own requests.
 
 use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::time;
@@ -7,8 +7,7 @@ use crate::answer::{Answer, Component};
 use crate::facts::{Call, Facts, Outcome, Purpose};
 use crate::{refusal, store};
 
-/// The first call that matters and was refused by somebody. That the subject does not exist is not judged here: what is in
-/// trouble as a whole comes before it.
+/// The first relevant request that failed. A missing subject is handled later, because an outage takes precedence.
 pub(crate) fn answer(facts: &Facts) -> Option<Answer> {
     facts.calls.iter().filter(|call| call.purpose != Purpose::Surroundings).find_map(|call| judge(facts, call))
 }
@@ -40,10 +39,10 @@ fn judge(facts: &Facts, call: &Call) -> Option<Answer> {
         Outcome::NoConnection(why) => {
             let sentence = "Cannot connect to the API server.";
             let answer = Answer::new(Component::Apiserver, "Unreachable", sentence);
-            (answer.next("check that the API server is running and that the kubeconfig has its https:// address"), why)
+            (answer.next("check that the API server is running (`trireme status`) and that the kubeconfig has its https:// address"), why)
         }
         Outcome::Silence(why) => {
-            // It may be silent because its store is.
+            // The API server may time out because its store does.
             let silent = Answer::new(Component::Apiserver, "Timeout", "The API server did not respond in time.");
             (store::answer(facts).unwrap_or(silent), why)
         }
@@ -80,7 +79,7 @@ fn refused(facts: &Facts, call: &Call, status: &Status) -> Option<Answer> {
         404 if !trying => None,
         404 => Some(Answer::new(Component::Client, "NotFound", format!("{what} cannot be created: {words}."))),
         409 => Some(Answer::new(Component::Client, "Conflict", format!("{what} was modified concurrently: {words}"))),
-        // Webhooks and policies choose the code that they refuse with.
+        // Webhooks and policies choose their own status code.
         400 | 422 => {
             let admission = refusal::answer(&what, words).filter(|answer| answer.component == Component::Admission);
             Some(admission.unwrap_or_else(|| invalid(&what, status)))
@@ -132,7 +131,7 @@ fn invalid(what: &str, status: &Status) -> Answer {
     Answer::new(Component::Validation, reason, sentence)
 }
 
-/// The caller may not list what would say more; `resource` as the API names it.
+/// The caller may not list a resource that the diagnosis needs. `resource` is its plural name.
 pub(crate) fn hidden(facts: &Facts, resource: &str, known: &str) -> Option<Answer> {
     let about = format!("resource \"{resource}\"");
     facts.calls.iter().find_map(|call| {
@@ -159,12 +158,14 @@ pub(crate) fn absent(facts: &Facts) -> Option<Answer> {
         Some(namespace) => {
             answer.next(format!("there is one in namespace {namespace}: use{}", crate::words::flag(namespace)))
         }
-        None => answer.next("check the cluster and namespace, or test the manifest with `trireme why -f FILE`"),
+        None => answer
+            .next("check the cluster and namespace, or test the manifest with `trireme why -f FILE`")
+            .next("if it was deleted, `trireme history KIND/NAME` shows by whom"),
     };
     Some(answer.call(call, status.message.as_str()))
 }
 
-/// Nothing is there, and nothing was refused: what was tried would be taken.
+/// The object does not exist, and a dry run of creating it succeeded.
 pub(crate) fn accepted(facts: &Facts) -> Answer {
     let sentence = format!("The API server would accept {}; it has not been applied yet.", facts.named());
     Answer::new(Component::None, "Accepted", sentence).next("kubectl apply -f FILE")

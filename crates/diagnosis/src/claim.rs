@@ -6,20 +6,23 @@ use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
 
-/// What the binder and provisioners tell of a claim that waits.
+/// The event reasons of the binder and of provisioners for a pending claim.
 const TOLD: [&str; 5] =
     ["ProvisioningFailed", "FailedBinding", "WaitForFirstConsumer", "WaitForPodScheduled", "ExternalProvisioning"];
-/// Marks the class of claims that name none.
+/// The annotation of the default StorageClass.
 const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
-/// On which node a volume is to be made; the scheduler says so once a Pod that uses the claim fits there.
+/// The node to provision a volume on. The scheduler sets it once a Pod that uses the claim fits there.
 const SELECTED: &str = "volume.kubernetes.io/selected-node";
-/// The provisioner of classes whose volumes people make.
+const HOSTNAME: &str = "kubernetes.io/hostname";
+/// The provisioner of classes whose volumes are created by hand.
 const NOBODY: &str = "kubernetes.io/no-provisioner";
 
-/// What a claim waits for, but for the node of its Pod.
+/// Why a claim is pending, unless it is waiting for its Pod to be scheduled.
 pub(crate) fn answer(facts: &Facts, claim: &Object) -> Option<Answer> {
     match claim.text("/status/phase") {
-        "Bound" => None,
+        "Bound" => facts
+            .find("PersistentVolume", "", claim.text("/spec/volumeName"))
+            .and_then(|volume| stranded(facts, volume)),
         "Lost" => {
             let sentence = format!("{claim} has lost its volume {}.", claim.text("/spec/volumeName"));
             Some(Answer::new(Component::Volume, "ClaimLost", sentence).field(claim, "status.phase", "Lost"))
@@ -28,7 +31,24 @@ pub(crate) fn answer(facts: &Facts, claim: &Object) -> Option<Answer> {
     }
 }
 
-/// The claims of the Pod's volumes by name: those that it names, and those that are made for it.
+/// A volume that is pinned to a node which no longer exists.
+pub(crate) fn stranded(facts: &Facts, volume: &Object) -> Option<Answer> {
+    let [term] = volume.list("/spec/nodeAffinity/required/nodeSelectorTerms") else { return None };
+    let requirements = ["matchFields", "matchExpressions"].iter().filter_map(|field| term[field].as_array()).flatten();
+    let node = requirements.filter(|one| one["operator"] == "In").find_map(|one| {
+        let [node] = one["values"].as_array()?.as_slice() else { return None };
+        node.as_str().filter(|_| one["key"] == HOSTNAME || one["key"] == "metadata.name")
+    })?;
+    if !facts.lacks("Node", |other| other.name() == node || other.label(HOSTNAME) == node) {
+        return None;
+    }
+    let sentence = format!("{volume} is on the node {node}, which no longer exists.");
+    let answer =
+        Answer::new(Component::Volume, "VolumeNodeNotFound", sentence).field(volume, "spec.nodeAffinity", node);
+    Some(answer.next(format!("bring {node} back, or delete the claim and its Pod to start with an empty volume")))
+}
+
+/// The names of the Pod's claims, including those of its ephemeral volumes.
 fn names(pod: &Object) -> impl Iterator<Item = String> {
     pod.list("/spec/volumes").iter().filter_map(move |volume| {
         let named = volume["persistentVolumeClaim"]["claimName"].as_str().map(str::to_owned);
@@ -47,7 +67,7 @@ pub(crate) fn users<'a>(facts: &'a Facts, claim: &'a Object) -> impl Iterator<It
 pub(crate) fn of_pod(facts: &Facts, pod: &Object) -> Option<Answer> {
     names(pod).find_map(|name| {
         match facts.find("PersistentVolumeClaim", pod.namespace(), &name) {
-            // Nobody was asked for a volume yet, so nobody is late.
+            // No volume has been requested yet, so no provisioner is late.
             Some(claim) if awaited(facts, claim).is_some() && !is_made_by_people(facts, claim) => None,
             Some(claim) => answer(facts, claim),
             None if facts.lacks("PersistentVolumeClaim", |claim| claim.name() == name) => {
@@ -60,6 +80,15 @@ pub(crate) fn of_pod(facts: &Facts, pod: &Object) -> Option<Answer> {
     })
 }
 
+/// A fault of one of the Pod's claims that no scheduling attempt can overcome.
+pub(crate) fn blocks_scheduling(facts: &Facts, pod: &Object) -> Option<Answer> {
+    let claims = names(pod).filter_map(|name| facts.find("PersistentVolumeClaim", pod.namespace(), &name));
+    claims.into_iter().find_map(|claim| match claim.text("/status/phase") {
+        "Bound" => answer(facts, claim),
+        _ => provisioning(facts, claim),
+    })
+}
+
 /// The node that the volume is to be created on is down, or the provisioner has reported a failure.
 fn provisioning(facts: &Facts, claim: &Object) -> Option<Answer> {
     let selected = facts.find("Node", "", claim.annotation(SELECTED));
@@ -69,7 +98,11 @@ fn provisioning(facts: &Facts, claim: &Object) -> Option<Answer> {
     let Class::Known(class) = class(facts, claim) else { return None };
     let failure = facts.event(claim, &["ProvisioningFailed"]).filter(|_| class.text("/provisioner") != NOBODY)?;
     let sentence = format!("{} cannot provision {claim}: {}", class.text("/provisioner"), failure.note());
-    Some(Answer::new(Component::Volume, "ProvisioningFailed", sentence).event(failure))
+    let answer = Answer::new(Component::Volume, "ProvisioningFailed", sentence).event(failure);
+    Some(
+        answer
+            .next("recreate the claim with what its class supports, or with another class; see the provisioner's log"),
+    )
 }
 
 fn pending(facts: &Facts, claim: &Object) -> Answer {
@@ -119,7 +152,7 @@ fn pending(facts: &Facts, claim: &Object) -> Answer {
 enum Class<'a> {
     Known(&'a Object),
     Unknown(String),
-    /// The claim wants none, or names none and there is no default.
+    /// The claim has an empty class, or has none and there is no default.
     None,
     /// Classes could not be read.
     Unseen,
@@ -144,7 +177,7 @@ fn class<'a>(facts: &'a Facts, claim: &Object) -> Class<'a> {
     }
 }
 
-/// Whether volumes of the class are made, or chosen, for the node of the Pod that uses them.
+/// Whether the class has the binding mode `WaitForFirstConsumer`.
 fn is_late(class: &Object) -> bool {
     class.text("/volumeBindingMode") == "WaitForFirstConsumer"
 }
@@ -153,14 +186,14 @@ fn is_made_by_people(facts: &Facts, claim: &Object) -> bool {
     matches!(class(facts, claim), Class::Known(class) if class.text("/provisioner") == NOBODY)
 }
 
-/// The Pod without a node for whose node the claim's volume is to be made.
+/// The unscheduled Pod that the claim is waiting for.
 pub(crate) fn awaited<'a>(facts: &'a Facts, claim: &'a Object) -> Option<&'a Object> {
     let is_open = !matches!(claim.text("/status/phase"), "Bound" | "Lost") && claim.annotation(SELECTED).is_empty();
     let waits = is_open && matches!(class(facts, claim), Class::Known(class) if is_late(class));
     users(facts, claim).find(|pod| waits && pod.text("/spec/nodeName").is_empty())
 }
 
-/// What free volumes there are, where that tells something.
+/// Lists the available volumes, where that helps.
 fn candidates(facts: &Facts, claim: &Object) -> String {
     let size = |text: &str| Quantity::parse(text).ok();
     let free: Vec<&Object> = facts.all("PersistentVolume").filter(|v| v.text("/status/phase") == "Available").collect();

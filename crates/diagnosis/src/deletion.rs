@@ -1,4 +1,4 @@
-//! What is being deleted and does not go: who has to let it go?
+//! An object whose deletion is blocked.
 
 use serde_json::{Value, json};
 use trireme_machinery::time;
@@ -10,10 +10,10 @@ use crate::object::Object;
 use crate::words::quoted;
 use crate::{claim, namespace, node};
 
-/// Seconds that a Pod's end may take longer than its grace.
+/// Seconds by which a Pod's termination may exceed its grace period.
 const LATE: i64 = 10;
 
-/// Finalizers of Kubernetes' own components, and whose they are.
+/// The built-in finalizers, and the components that remove them.
 const OWN: [(&str, Component, &str); 9] = [
     ("foregroundDeletion", Component::Controllers, "the garbage collector, once all that it owns is gone"),
     ("orphan", Component::Controllers, "the garbage collector"),
@@ -26,7 +26,7 @@ const OWN: [(&str, Component, &str); 9] = [
     ("customresourcecleanup.apiextensions.k8s.io", Component::Apiserver, "the API server, once its objects are gone"),
 ];
 
-/// What keeps an object that is being deleted.
+/// What blocks the deletion of an object.
 pub(crate) fn answer(facts: &Facts, object: &Object) -> Option<Answer> {
     let deleted = object.deleted()?;
     if object.kind() == "Namespace" {
@@ -39,11 +39,11 @@ pub(crate) fn answer(facts: &Facts, object: &Object) -> Option<Answer> {
     if object.kind() == "Pod" { Some(ending(facts, object)) } else { None }
 }
 
-/// Finalizers keep it. That it is in use comes before all else: whoever takes another one away loses it under its user.
+/// Finalizers block it. Being in use is reported first, since removing a finalizer would then delete it under its user.
 fn held(facts: &Facts, object: &Object, finalizers: &[&str]) -> Answer {
     let used = finalizers.iter().find_map(|finalizer| in_use(facts, object, finalizer));
     let owns = || if finalizers.contains(&"foregroundDeletion") { dependent(facts, object) } else { None };
-    // Kubernetes' own are taken away while its components run; for another's that is not certain.
+    // Built-in finalizers are removed while their components run. For a third party's, that is not certain.
     let foreign = finalizers.iter().copied().find(|finalizer| known(finalizer).is_none());
     let answer = used.or_else(owns).unwrap_or_else(|| awaited(facts, object, foreign.unwrap_or(finalizers[0])));
     finalizers.iter().fold(answer, |answer, finalizer| answer.field(object, "metadata.finalizers", *finalizer))
@@ -53,7 +53,7 @@ fn known(finalizer: &str) -> Option<(Component, &'static str)> {
     OWN.iter().find(|(name, _, _)| *name == finalizer).map(|(_, component, whose)| (*component, *whose))
 }
 
-/// Somebody has to take the finalizer away.
+/// The finalizer's owner has to remove it.
 fn awaited(facts: &Facts, object: &Object, finalizer: &str) -> Answer {
     let known = known(finalizer);
     let setter = setter(object, finalizer);
@@ -78,7 +78,7 @@ fn awaited(facts: &Facts, object: &Object, finalizer: &str) -> Answer {
     answer.next(step).next(removal(object, finalizer))
 }
 
-/// The command that takes this finalizer away, and no other: it fails if the list has changed.
+/// The command that removes only this finalizer. It fails if the list has changed.
 fn removal(object: &Object, finalizer: &str) -> String {
     let index = object.list("/metadata/finalizers").iter().position(|one| one == finalizer).unwrap_or_default();
     let path = format!("/metadata/finalizers/{index}");
@@ -87,12 +87,12 @@ fn removal(object: &Object, finalizer: &str) -> String {
     format!("kubectl patch {resource} {}{n} --type=json -p {}", quoted(object.name()), quoted(&patch.to_string()))
 }
 
-/// The finalizer protects what somebody uses: a claim its Pod, a volume its claim.
+/// The finalizer protects an object in use: a claim of a Pod, or the volume of a claim.
 fn in_use(facts: &Facts, object: &Object, finalizer: &str) -> Option<Answer> {
     let user = match finalizer {
         "kubernetes.io/pvc-protection" => {
             let pod = claim::users(facts, object).find(|pod| keeps(pod, object))?;
-            // It goes already, as far as it can.
+            // The user is being deleted too, and may be blocked itself.
             if let Some(cause) = answer(facts, pod) {
                 return Some(cause);
             }
@@ -109,15 +109,15 @@ fn in_use(facts: &Facts, object: &Object, finalizer: &str) -> Option<Answer> {
     Some(answer.next(format!("delete {user}")))
 }
 
-/// Whether the Pod keeps its claim, as the protecting controller sees it: from the time when it has a node until it is gone,
-/// even if it has ended; a claim that was made for it only until its node is done with it.
+/// Whether the Pod protects its claim: from scheduling until deletion, even after it has terminated. An ephemeral
+/// volume's claim is protected only until the node has shut the Pod down.
 fn keeps(pod: &Object, claim: &Object) -> bool {
     let is_shut_down = pod.deleted().is_some() && pod.number("/metadata/deletionGracePeriodSeconds") == Some(0);
     let is_let_go = claim.is_of(pod) && is_shut_down;
     !pod.text("/spec/nodeName").is_empty() && !is_let_go
 }
 
-/// What the garbage collector waits for, if that is held up itself.
+/// A dependent that the garbage collector is waiting for, if that is blocked itself.
 fn dependent(facts: &Facts, object: &Object) -> Option<Answer> {
     let kinds = ["ReplicaSet", "Pod", "Job"];
     let mut left = kinds.iter().flat_map(|kind| facts.all(kind)).filter(|one| one.is_of(object));
@@ -131,21 +131,21 @@ fn setter<'a>(object: &'a Object, finalizer: &str) -> Option<&'a str> {
     object.list("/metadata/managedFields").iter().find(wrote)?["manager"].as_str()
 }
 
-/// Managers behind which somebody sits who typed a command.
+/// Whether the field manager is an interactive client.
 fn is_person(manager: &str) -> bool {
     ["kubectl", "helm", "k9s", "Mozilla", "curl", "python", "OpenAPI-Generator"]
         .iter()
         .any(|name| manager.starts_with(name))
 }
 
-/// Whose a finalizer or gate is by its name alone: a controller's of Kubernetes, or somebody's whom the user installed.
+/// The owner of a finalizer or gate, judging by its name: a built-in controller or third-party software.
 pub(crate) fn owner(name: &str) -> Component {
     let domain = name.split('/').next().unwrap_or_default();
     let is_own = domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") || domain.ends_with(".k8s.io");
     if is_own || !name.contains('/') { Component::Controllers } else { Component::Client }
 }
 
-/// A Pod ends: within its grace, or later because its node does not say that it has.
+/// A terminating Pod: within its grace period, or overdue because its node has not confirmed the termination.
 fn ending(facts: &Facts, pod: &Object) -> Answer {
     let due = pod.deleted();
     let node = facts.find("Node", "", pod.text("/spec/nodeName"));
@@ -164,8 +164,10 @@ fn ending(facts: &Facts, pod: &Object) -> Answer {
     let late = due.is_some_and(|at| facts.age(at) > LATE);
     let word = due.map(time::format).unwrap_or_default();
     if pod.text("/spec/nodeName").is_empty() || !late {
-        let sentence = format!("{pod} is terminating; its grace period ends at {word}.");
+        let hook = crate::pod::pre_stop_note(pod);
+        let sentence = format!("{pod} is terminating; its grace period ends at {word}.{hook}");
         let answer = Answer::new(Component::Workload, "Terminating", sentence).since(due);
+        let answer = pod.condition("DisruptionTarget").iter().fold(answer, |answer, why| answer.condition(pod, why));
         return answer.field(pod, "metadata.deletionTimestamp", word);
     }
     let sentence = format!("{pod} should have terminated at {word}; its kubelet cannot stop its containers.");
@@ -177,7 +179,7 @@ fn ending(facts: &Facts, pod: &Object) -> Answer {
     answer.next(format!("check the kubelet log on {}", pod.text("/spec/nodeName")))
 }
 
-/// Whether controllers are away, which everything that they delete waits for.
+/// Whether the controllers are unavailable, which blocks every deletion that needs them.
 pub(crate) fn controllers_away(facts: &Facts) -> bool {
     matches!(Leader::Controllers.standing(facts), Standing::Silent(_))
 }

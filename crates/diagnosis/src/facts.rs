@@ -1,4 +1,4 @@
-//! What was found out before anybody judges it.
+//! The input of a diagnosis.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,36 +8,36 @@ use trireme_machinery::status::Status;
 
 use crate::object::{Object, named};
 
-/// What is asked about.
+/// The object to diagnose.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Subject {
     /// As in "Deployment".
     pub kind: String,
-    /// Empty for what lies in none.
+    /// Empty for a cluster-scoped object.
     pub namespace: String,
     /// Its name.
     pub name: String,
 }
 
-/// A call that did not end well. Those that did are in the objects.
+/// A request that failed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Call {
     /// Method and path.
     pub request: String,
-    /// What it was for.
+    /// Its purpose.
     pub purpose: Purpose,
-    /// How it ended.
+    /// How it failed.
     pub outcome: Outcome,
 }
 
-/// What a call was for.
+/// The purpose of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// To read the subject: without it nothing can be said.
+    /// To read the subject, without which there is no diagnosis.
     Subject,
-    /// To try what the user wants to have.
+    /// A dry run of the user's manifest.
     Try,
-    /// To read what surrounds it.
+    /// To read related objects.
     Surroundings,
 }
 
@@ -48,44 +48,46 @@ pub enum Outcome {
     Refused(Box<Status>),
     /// The kubeconfig cannot be used.
     Unusable(String),
-    /// The API server's name is not known.
+    /// The API server's name does not resolve.
     NoSuchHost(String),
-    /// Nobody takes the connection, or it broke.
+    /// The connection was refused or broke.
     NoConnection(String),
-    /// No answer in time.
+    /// The request timed out.
     Silence(String),
     /// One side does not trust the other's certificate.
     Distrust(String),
-    /// The API server's certificate is for other names than the one that it was called by.
+    /// The API server's certificate is not valid for the name that was used.
     Misnamed(String),
-    /// The API server's certificate is over.
+    /// The API server's certificate has expired.
     Outdated(String),
     /// The API server's certificate is not valid yet.
     Premature(String),
-    /// What answers is no API server.
+    /// The server is not a Kubernetes API server.
     Stranger(String),
 }
 
-/// All that is known about the subject and what surrounds it.
+/// Everything that is known about the subject and related objects.
 #[derive(Debug, Clone)]
 pub struct Facts {
-    /// When it was looked at.
+    /// The time of the observation.
     pub now: Timestamp,
-    /// What is asked about.
+    /// The object to diagnose.
     pub about: Subject,
     /// Calls that failed.
     pub calls: Vec<Call>,
     /// The checks of `/readyz` that fail.
     pub failing: Vec<String>,
-    /// The caller's credential that is over, and since when.
+    /// The caller's expired credential, and its expiry time.
     pub expired: Option<(String, Timestamp)>,
+    /// Pods of all namespaces, which are read only if [`needs_other_pods`](crate::needs_other_pods).
+    pub other_pods: Vec<Object>,
     objects: BTreeMap<String, Vec<Object>>,
-    /// Kinds of which every object is there.
+    /// The kinds that were listed completely.
     whole: BTreeSet<String>,
 }
 
 impl fmt::Display for Outcome {
-    /// What was said, as it was said.
+    /// The original error message.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(status) => f.write_str(&status.message),
@@ -114,12 +116,14 @@ impl Facts {
             calls: Vec::new(),
             failing: Vec::new(),
             expired: None,
+            other_pods: Vec::new(),
             objects: BTreeMap::new(),
             whole: BTreeSet::new(),
         }
     }
 
-    /// All objects of a kind, of the cluster or of the subject's namespace: what is not among them does not exist.
+    /// Adds the complete list of a kind, for the cluster or the subject's namespace. Any other object of it does not
+    /// exist.
     pub fn add(&mut self, kind: &str, objects: impl IntoIterator<Item = Object>) {
         self.add_some(kind, objects);
         self.whole.insert(kind.to_owned());
@@ -129,7 +133,7 @@ impl Facts {
     pub fn add_some(&mut self, kind: &str, objects: impl IntoIterator<Item = Object>) {
         let known = self.objects.entry(kind.to_owned()).or_default();
         for mut object in objects {
-            // Lists leave it out.
+            // The items of a list have no kind.
             if object.kind().is_empty()
                 && let Some(fields) = object.0.as_object_mut()
             {
@@ -141,7 +145,7 @@ impl Facts {
         }
     }
 
-    /// The object that is asked about, if it could be read.
+    /// The object to diagnose, if it could be read.
     #[must_use]
     pub fn subject(&self) -> Option<&Object> {
         self.find(&self.about.kind, &self.about.namespace, &self.about.name)
@@ -160,7 +164,7 @@ impl Facts {
         self.all(kind).find(|object| object.name() == name && object.namespace() == namespace)
     }
 
-    /// Whether all objects of a kind could be read, and none is like that.
+    /// Whether the kind was listed completely and no object matches.
     pub(crate) fn lacks(&self, kind: &str, is: impl Fn(&Object) -> bool) -> bool {
         self.knows(kind) && !self.all(kind).any(is)
     }
@@ -180,7 +184,7 @@ impl Facts {
         self.events(object, reasons).max_by_key(|event| event.event_last())
     }
 
-    /// Seconds since then; 0 for what lies ahead.
+    /// Seconds since then, or 0 for a future time.
     pub(crate) fn age(&self, at: Timestamp) -> i64 {
         self.now.duration_since(at).as_secs().max(0)
     }

@@ -1,15 +1,15 @@
-//! Who gives signs of life: scheduler and controllers by the Leases of their leaders, proxies and DNS servers by their own.
+//! Liveness of components: the scheduler and controllers by their leader Leases, proxies and DNS servers by their own.
 
 use jiff::Timestamp;
 
 use crate::facts::Facts;
 use crate::object::Object;
 
-/// Where the Leases of components lie.
+/// The namespace of the components' Leases.
 const NAMESPACE: &str = "kube-system";
-/// The label of Trireme's own Leases, which says what each is for.
+/// The label that gives the role of a Trireme-specific Lease.
 const ROLE: &str = "trireme.dev/lease";
-/// Seconds that a renewal may be late before its holder counts as silent.
+/// Seconds that a renewal may be late before its holder counts as unavailable.
 const SLACK: i64 = 3;
 
 /// A component that elects a leader.
@@ -17,14 +17,15 @@ const SLACK: i64 = 3;
 pub(crate) enum Leader {
     Scheduler,
     Controllers,
+    CloudController,
 }
 
-/// Whether somebody does the work.
+/// Whether the component has a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// A leader renews its Lease.
     Alive,
-    /// Nobody has since then.
+    /// No leader has renewed it since then.
     Silent(Option<Timestamp>),
     /// There is no Lease, or the caller may not see it.
     Unknown,
@@ -35,12 +36,13 @@ impl Leader {
         match self {
             Self::Scheduler => ["kube-scheduler", "trireme-scheduler"],
             Self::Controllers => ["kube-controller-manager", "trireme-controllers"],
+            Self::CloudController => ["cloud-controller-manager", "trireme-cloud-controller"],
         }
     }
 
-    /// Whether it leads.
+    /// Whether the component has a leader.
     pub(crate) fn standing(self, facts: &Facts) -> Standing {
-        // One of Trireme's says only how many shards there are.
+        // One Trireme-specific Lease holds only the number of shards.
         let is = |lease: &&Object| {
             self.names().iter().any(|name| lease.name().starts_with(name)) && lease.label(ROLE) != "shards"
         };
@@ -53,7 +55,7 @@ impl Leader {
         all.iter().filter_map(last).max().map_or(Standing::Unknown, Standing::Silent)
     }
 
-    /// Since when nobody leads, in words to end a sentence with.
+    /// The end of a sentence that gives the time since which there is no leader.
     pub(crate) fn silence(self, facts: &Facts) -> String {
         match self.standing(facts) {
             Standing::Silent(at) => format!("; its leader has not renewed its lease{}", crate::words::since(at)),
@@ -73,7 +75,7 @@ fn leases(facts: &Facts) -> impl Iterator<Item = &Object> {
     facts.all("Lease").filter(|lease| lease.namespace() == NAMESPACE)
 }
 
-/// Whether the holder of a leader's Lease lives. Trireme's workers renew a Lease of their own, not the record.
+/// Whether the holder of a leader Lease is alive. Trireme's workers renew a Lease of their own instead.
 fn held(facts: &Facts, record: &Object) -> Standing {
     let holder = record.text("/spec/holderIdentity");
     if holder.is_empty() {
@@ -84,7 +86,7 @@ fn held(facts: &Facts, record: &Object) -> Standing {
     if is_fresh(facts, worker.unwrap_or(record)) {
         return Standing::Alive;
     }
-    // A worker that ended in order has taken its Lease away; the record says when it began.
+    // A worker that shut down cleanly has deleted its Lease, but the leader record still has its start time.
     let last = worker.or(Some(record).filter(|record| record.label(ROLE).is_empty()));
     Standing::Silent(last.and_then(|lease| lease.time("/spec/renewTime")))
 }
@@ -95,7 +97,7 @@ fn is_fresh(facts: &Facts, lease: &Object) -> bool {
     lease.time("/spec/renewTime").is_some_and(|at| facts.age(at) <= duration + SLACK)
 }
 
-/// Those that tell how far they have followed the API.
+/// The Leases of components that report which revision they have applied.
 pub(crate) fn followers<'a>(facts: &'a Facts, role: &'a str) -> impl Iterator<Item = &'a Object> {
     leases(facts).filter(move |lease| lease.label(ROLE) == role)
 }
@@ -103,18 +105,18 @@ pub(crate) fn followers<'a>(facts: &'a Facts, role: &'a str) -> impl Iterator<It
 /// What is wrong with one of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lag {
-    /// It gives no sign of life since then.
+    /// It has not renewed its Lease since then.
     Silent(Option<Timestamp>),
-    /// It has not done yet what changed then.
+    /// It has not yet applied a change made at that time.
     Behind(Timestamp),
 }
 
-/// What changed less than this before a renewal may still be under way.
+/// A change this shortly before a renewal may still be in progress.
 const UNDER_WAY: i64 = 5;
-/// Within this time a follower that is well has said that it has a change.
+/// A healthy follower reports a change within this time.
 const TOLD: i64 = 20;
 
-/// Whether a follower has what these objects are now.
+/// Whether a follower has applied the current revisions of these objects.
 pub(crate) fn lag(facts: &Facts, lease: &Object, objects: &[&Object]) -> Option<Lag> {
     let renewed = lease.time("/spec/renewTime");
     if !is_fresh(facts, lease) {

@@ -1,26 +1,24 @@
-//! Which component holds an object up: what the API says of it and of what surrounds it goes in, one [`Answer`] comes out.
+//! Finds the component that blocks an object, from the object and related ones.
 //!
-//! No I/O, no clock but [`Facts::now`], no memory. Whoever asks reads the API as the calling user, puts what was found
-//! into [`Facts`], and calls [`diagnose`].
+//! The crate does no I/O and has no clock but [`Facts::now`]. The caller reads the API as the user, fills in [`Facts`],
+//! and calls [`diagnose`] for an [`Answer`].
 //!
-//! The rules follow the path that an object takes, and the first thing on it that is broken is the answer:
+//! The rules follow an object's path through the cluster, and report the first fault:
 //!
-//! - `calls`, `refusal`: who was refused by the API server can know no more than that, and by whom.
-//! - `store`: without a quorum nothing can change, whatever else is seen.
-//! - `deletion`: what is being deleted is held up by who has to let it go.
-//! - `workload` asks its Pods, `service` the Pods behind it, `pod` the scheduler, its `node` and its containers; so a
-//!   Deployment whose Pod fits no node is the scheduler's, not the Deployment's.
-//! - `autoscaler`, `budget`: what keeps Pods from becoming more, and from going.
-//! - `cronjob`, `ingress`, `claim`, `volume`: the rules of one kind each; `generic` reads the conditions of any other.
+//! - `calls`, `refusal`: the API server rejected the caller's request.
+//! - `store`: without a quorum nothing can change.
+//! - `deletion`: a finalizer or a node blocks a deletion.
+//! - `workload` and `service` descend to their Pods, and `pod` checks the scheduler, its `node` and its containers.
+//! - `autoscaler`, `budget`, `cronjob`, `ingress`, `claim`, `volume`: one kind each; `generic` reads any conditions.
 //! - `all_clear`: if no rule finds a fault, whether the object is healthy or could not be checked.
 //! - `changes`: which recorded change preceded a fault. `recorder`: the recorder itself is unavailable.
-//! - `leaders`: whether scheduler and controllers give signs of life.
+//! - `leaders`: whether the scheduler and the controllers renew their Leases.
 //!
 //! Invariants:
-//! - That something is missing counts only where all of its kind could be read (`Facts::lacks`): a caller who may see
-//!   little gets a poorer answer, not a wrong one.
-//! - Messages are read in the words that Kubernetes' own components use, so a cluster of theirs is judged as well as ours.
-//! - An old event is no finding: it counts only while the object is still in the state that the event explains.
+//! - An object counts as missing only if its kind was listed completely (`Facts::lacks`), so a caller with few
+//!   permissions gets a less specific diagnosis, never a wrong one.
+//! - Messages are parsed in upstream's wording, so the rules work for any Kubernetes cluster.
+//! - An event counts only while the object is still in the state that the event explains.
 
 mod all_clear;
 mod answer;
@@ -51,10 +49,11 @@ pub use answer::{Answer, Component, Evidence, Source};
 pub use changes::{Change, cite_change, related_objects};
 pub use facts::{Call, Facts, Outcome, Purpose, Subject};
 pub use object::Object;
-pub use recorder::note_missing_history;
+pub use pod::needs_other_pods;
+pub use recorder::{note_incomplete_history, note_missing_history};
 pub use store::is_of_store;
 
-/// What holds the subject of the facts up.
+/// Diagnoses the subject of the facts.
 #[must_use]
 pub fn diagnose(facts: &Facts) -> Answer {
     let broken = calls::answer(facts).or_else(|| store::answer(facts)).or_else(|| calls::absent(facts));
@@ -63,7 +62,7 @@ pub fn diagnose(facts: &Facts) -> Answer {
     facts.failing.iter().filter(|check| !is_of_store(check)).fold(answer, |answer, check| answer.check(check))
 }
 
-/// What holds this object up.
+/// Diagnoses one object.
 fn of(facts: &Facts, object: &Object) -> Answer {
     if let Some(answer) = deletion::answer(facts, object) {
         return answer;
@@ -84,7 +83,7 @@ fn of(facts: &Facts, object: &Object) -> Answer {
     found.unwrap_or_else(|| all_clear::answer(facts, object))
 }
 
-/// A claim's volume is made where its Pod is to be: what keeps the Pod from having a node keeps the claim waiting.
+/// A claim's volume is provisioned on its Pod's node, so whatever blocks scheduling also blocks the claim.
 fn unplaced(facts: &Facts, claim: &Object) -> Option<Answer> {
     let cause = pod::answer(facts, claim::awaited(facts, claim)?)?;
     Some(cause.field(claim, "status.phase", "Pending: it gets its volume when its Pod has a node"))

@@ -6,7 +6,7 @@ use crate::leaders::Leader;
 use crate::object::Object;
 use crate::{deletion, words};
 
-/// What the namespace controller says of what remains, the cause before what follows from it.
+/// The namespace controller's conditions about remaining content, causes before consequences.
 const CONDITIONS: [&str; 5] = [
     "NamespaceDeletionDiscoveryFailure",
     "NamespaceDeletionGroupVersionParsingFailure",

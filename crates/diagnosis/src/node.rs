@@ -1,4 +1,4 @@
-//! A node: whether its kubelet gives signs of life, and what that says of runtime and network.
+//! A node: its heartbeat, and what its kubelet reports about the runtime and the network.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
@@ -10,13 +10,13 @@ use crate::facts::Facts;
 use crate::leaders::{self, Lag};
 use crate::object::{Condition, Object};
 
-/// Where the Leases of nodes lie.
+/// The namespace of node Leases.
 const LEASES: &str = "kube-node-lease";
-/// The taint of a node that fell silent; Pods that do not tolerate it are evicted.
+/// The taint of a node without a heartbeat. Pods that do not tolerate it are evicted.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
-/// What admission gives Pods that say nothing themselves.
+/// The default toleration time that admission gives a Pod.
 const TOLERATED: SignedDuration = SignedDuration::from_secs(300);
-/// What kubelets say of a runtime that does not work. That of a network that is not ready names the runtime too.
+/// Kubelet messages about a failing runtime. The message about an unready network mentions the runtime too.
 const RUNTIME: [&str; 5] = [
     "runtime is down",
     "container runtime not ready",
@@ -24,28 +24,28 @@ const RUNTIME: [&str; 5] = [
     "PLEG is not healthy",
     "container runtime status check",
 ];
-/// What a kubelet says before it has looked at its runtime for the first time.
+/// Kubelet messages from before its first check of the runtime.
 const STARTING: [&str; 2] =
     ["PLEG is not healthy: pleg has yet to be successful", "container runtime status check may not have completed yet"];
-/// What they say of the network.
+/// Kubelet messages about the network.
 const NETWORK: [&str; 3] = ["network not ready", "NetworkReady=false", "cni"];
 
-/// What is wrong with a node that is asked about.
+/// Diagnoses a node that is the subject.
 pub(crate) fn answer(facts: &Facts, node: &Object) -> Option<Answer> {
     trouble(facts, node).map(|answer| with_eviction(node, answer)).or_else(|| agents(facts, node))
 }
 
-/// What keeps Pods on the node from running, or from being known.
+/// What keeps the node's Pods from running or from being reported.
 pub(crate) fn trouble(facts: &Facts, node: &Object) -> Option<Answer> {
     silent(facts, node).or_else(|| not_ready(node)).or_else(|| pressure(node))
 }
 
-/// The node gives no sign of life.
+/// The node has no heartbeat.
 pub(crate) fn silent(facts: &Facts, node: &Object) -> Option<Answer> {
     let ready = node.condition("Ready");
     let lease = facts.find("Lease", LEASES, node.name());
     let renewed = lease.and_then(|lease| lease.time("/spec/renewTime"));
-    // Kubelets renew four times within the duration: then two renewals and their repetitions failed.
+    // Kubelets renew four times per duration, so by then two renewals and their retries have failed.
     let duration = lease.and_then(|lease| lease.number("/spec/leaseDurationSeconds")).unwrap_or(40);
     let is_late = renewed.is_some_and(|at| facts.age(at) > duration * 5 / 8);
     let is_given_up = ready.is_some_and(|ready| ready.status == "Unknown");
@@ -72,13 +72,13 @@ pub(crate) fn silent(facts: &Facts, node: &Object) -> Option<Answer> {
     )
 }
 
-/// Since when it has a taint that makes Pods go.
+/// When it got a taint that evicts Pods.
 fn tainted(node: &Object, key: &str) -> Option<Timestamp> {
     let taint = node.list("/spec/taints").iter().find(|taint| taint["key"] == key && taint["effect"] == "NoExecute")?;
     time::parse(taint["timeAdded"].as_str()?).ok()
 }
 
-/// A node that fell silent loses its Pods; most tolerate that for as long as admission lets them.
+/// The Pods of an unreachable node are evicted, most of them after the default toleration time.
 fn with_eviction(node: &Object, answer: Answer) -> Answer {
     match tainted(node, UNREACHABLE).and_then(|at| at.checked_add(TOLERATED).ok()) {
         Some(due) => {
@@ -90,7 +90,7 @@ fn with_eviction(node: &Object, answer: Answer) -> Answer {
     }
 }
 
-/// When a Pod has to leave a node that fell silent; none if it stays, or if that is not decided yet.
+/// When a Pod is evicted from an unreachable node, or `None` if it stays or that is not decided yet.
 pub(crate) fn eviction(node: &Object, pod: &Object) -> Option<Timestamp> {
     let tainted = tainted(node, UNREACHABLE)?;
     let taint = Taint { key: UNREACHABLE, value: "", effect: "NoExecute" };
@@ -103,13 +103,13 @@ pub(crate) fn eviction(node: &Object, pod: &Object) -> Option<Timestamp> {
     }
 }
 
-/// A toleration as it stands in a Pod.
+/// Parses a Pod's toleration.
 pub(crate) fn toleration(value: &Value) -> Toleration<'_> {
     let text = |field: &str| value[field].as_str().unwrap_or_default();
     Toleration { key: text("key"), operator: text("operator"), value: text("value"), effect: text("effect") }
 }
 
-/// The kubelet says itself that it cannot run Pods.
+/// The kubelet reports that it cannot run Pods.
 fn not_ready(node: &Object) -> Option<Answer> {
     let Some(ready) = node.condition("Ready") else {
         let sentence = format!("No kubelet has reported for {node} yet.");
@@ -126,7 +126,7 @@ fn not_ready(node: &Object) -> Option<Answer> {
 
 fn blame<'a>(ready: &Condition<'a>) -> (Component, &'a str, &'static str) {
     let is_starting = ready.message.contains(STARTING[0]);
-    // What it complains of besides counts.
+    // Its other complaints still count.
     let rest =
         STARTING.iter().filter(|_| is_starting).fold(ready.message.to_owned(), |rest, one| rest.replace(one, ""));
     let says = |words: &[&str]| words.iter().any(|word| rest.contains(word));
@@ -155,7 +155,7 @@ fn pressure(node: &Object) -> Option<Answer> {
     Some(answer.next("free memory, disk or processes there; new Pods are not scheduled to it until then"))
 }
 
-/// The proxy of the node is silent.
+/// The node's proxy has stopped renewing its Lease.
 fn agents(facts: &Facts, node: &Object) -> Option<Answer> {
     let lease =
         leaders::followers(facts, "proxy").find(|lease| lease.name().ends_with(&format!("-{}", node.name())))?;

@@ -1,4 +1,4 @@
-//! An object as it was read, and the few things that rules ask of every kind.
+//! An untyped object, with accessors for the fields that all kinds share.
 
 use std::fmt;
 
@@ -56,7 +56,7 @@ impl Object {
         self.time("/metadata/deletionTimestamp")
     }
 
-    /// What stands at a JSON pointer; null where nothing does.
+    /// The value at a JSON pointer, or null.
     pub(crate) fn at(&self, path: &str) -> &Value {
         self.0.pointer(path).unwrap_or(&Value::Null)
     }
@@ -106,7 +106,7 @@ impl Object {
         !owner.uid().is_empty() && meta::controller(&self.0).is_some_and(|controller| controller.uid == owner.uid())
     }
 
-    /// When somebody last wrote it, as far as managed fields tell.
+    /// The time of the last write, according to its managed fields.
     pub(crate) fn written(&self) -> Option<Timestamp> {
         let managers = self.list("/metadata/managedFields").iter();
         managers.filter_map(|m| time::parse(m["time"].as_str()?).ok()).max().or_else(|| self.created())
@@ -114,7 +114,7 @@ impl Object {
 
     // --- of an Event, in either of its two forms
 
-    /// What it tells.
+    /// Its message.
     pub(crate) fn note(&self) -> &str {
         match self.text("/note") {
             "" => self.text("/message"),
@@ -139,17 +139,17 @@ impl Object {
         }
     }
 
-    /// The container that it is about, if it says one.
+    /// The container that it is about, if any.
     pub(crate) fn event_container(&self) -> Option<&str> {
         between(self.about("fieldPath"), "{", "}")
     }
 
-    /// When it was first told.
+    /// When it was first recorded.
     pub(crate) fn event_began(&self) -> Option<Timestamp> {
         ["/deprecatedFirstTimestamp", "/firstTimestamp", "/eventTime"].iter().find_map(|path| self.time(path))
     }
 
-    /// When it was last told.
+    /// When it was last recorded.
     pub(crate) fn event_last(&self) -> Option<Timestamp> {
         let paths = ["/series/lastObservedTime", "/deprecatedLastTimestamp", "/lastTimestamp", "/eventTime"];
         paths.iter().filter_map(|path| self.time(path)).max().or_else(|| self.created())

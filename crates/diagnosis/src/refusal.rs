@@ -1,10 +1,9 @@
-//! Who refused something, read from the words of the refusal: an answer to the caller, or what a controller got and tells in
-//! an event or a condition.
+//! Finds the component behind a rejection from its message: in a response, or in a controller's event or condition.
 
 use crate::answer::{Answer, Component};
 use crate::words::{between, flag, quoted};
 
-/// What admission says, and the word for it. The first that is found counts.
+/// Admission messages and their reasons. The first match counts.
 const ADMISSION: [(&str, &str); 16] = [
     ("exceeded quota", "ExceededQuota"),
     ("failed quota", "FailedQuota"),
@@ -24,7 +23,7 @@ const ADMISSION: [(&str, &str); 16] = [
     ("is forbidden", "Forbidden"),
 ];
 
-/// Who refused, if these are the words of a refusal; `what` was to be made or changed.
+/// The diagnosis if the message is a rejection. `what` names the object of the request.
 pub(crate) fn answer(what: &str, words: &str) -> Option<Answer> {
     if let Some(denied) = Denied::read(words) {
         return Some(denied.answer());
@@ -33,7 +32,7 @@ pub(crate) fn answer(what: &str, words: &str) -> Option<Answer> {
         let sentence = format!("{what} would grant more than its author may do: {words}");
         return Some(Answer::new(Component::Authorization, "Escalation", sentence));
     }
-    // What a webhook or a policy says after these words is its own.
+    // The rest is free text from the webhook or policy.
     let own = words.split("denied ").next().unwrap_or_default();
     if own.contains(" is invalid: ") || own.contains("strict decoding error") {
         return Some(Answer::new(Component::Validation, "Invalid", format!("{what} is not valid: {words}")));
@@ -56,12 +55,12 @@ fn author(reason: &str, words: &str) -> Option<String> {
     }
 }
 
-/// The words without what they begin with in every refusal.
+/// The message without the prefix that all rejections have.
 fn kernel(words: &str) -> &str {
     words.split_once(" is forbidden: ").map_or(words, |(_, why)| why)
 }
 
-/// What an authorizer says: `User "ann" cannot get resource "pods" in API group "" in the namespace "default"`.
+/// An authorizer's message: `User "ann" cannot get resource "pods" in API group "" in the namespace "default"`.
 struct Denied<'a> {
     user: &'a str,
     verb: &'a str,

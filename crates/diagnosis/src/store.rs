@@ -3,10 +3,10 @@
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 
-/// The API server's checks that ask the store.
+/// The API server's checks of the store.
 const CHECKS: [&str; 2] = ["etcd", "etcd-readiness"];
 
-/// What an API server hands on of the errors of its store.
+/// Store errors as an API server passes them on.
 const WORDS: [&str; 7] = [
     "etcdserver:",
     "no leader",
@@ -17,13 +17,13 @@ const WORDS: [&str; 7] = [
     "no read index",
 ];
 
-/// Whether a check of the API server that fails is one of its store. Others may fail while everything can be read.
+/// Whether a failing check is about the store. Others may fail while reads still work.
 #[must_use]
 pub fn is_of_store(check: &str) -> bool {
     CHECKS.contains(&check)
 }
 
-/// The API server says that its store does not answer.
+/// The API server reports that its store is unavailable.
 pub(crate) fn answer(facts: &Facts) -> Option<Answer> {
     let check = facts.failing.iter().find(|check| is_of_store(check))?;
     Some(unavailable().check(check))

@@ -9,7 +9,7 @@ use crate::workload;
 pub(crate) fn answer(facts: &Facts, volume: &Object) -> Option<Answer> {
     let phase = volume.text("/status/phase");
     let answer = match phase {
-        "Available" | "Bound" => return None,
+        "Available" | "Bound" => return crate::claim::stranded(facts, volume),
         "Failed" => {
             let sentence = format!("{volume} could not be reclaimed: {}", volume.text("/status/message"));
             Answer::new(Component::Volume, "VolumeFailed", sentence)

@@ -1,4 +1,4 @@
-//! Small things that sentences are made of.
+//! Helpers for parsing and building sentences.
 
 use jiff::Timestamp;
 use trireme_machinery::time;
@@ -13,7 +13,7 @@ pub(crate) fn since(at: Option<Timestamp>) -> String {
     at.map(|at| format!(" since {}", time::format(at))).unwrap_or_default()
 }
 
-/// What stands between two marks, the first time.
+/// The first text between two markers.
 pub(crate) fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(before)?;
     rest.split_once(after).map(|(found, _)| found)

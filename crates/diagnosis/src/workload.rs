@@ -1,4 +1,4 @@
-//! What makes Pods: it waits for its controller, for leave to make them, or for the Pods themselves.
+//! Workloads: blocked by their controller, by admission of their Pods, or by the Pods themselves.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::object::Object;
 use crate::words::{count as counted, quoted};
 use crate::{calls, cronjob, deletion, pod, refusal};
 
-/// Kinds whose controllers make Pods, or make one of these.
+/// Kinds whose controllers create Pods or other workloads.
 const KINDS: [&str; 7] =
     ["Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController", "Job", "CronJob"];
 
@@ -18,7 +18,7 @@ pub(crate) fn is_one(kind: &str) -> bool {
     KINDS.contains(&kind)
 }
 
-/// What holds it up.
+/// Diagnoses a workload.
 pub(crate) fn answer(facts: &Facts, workload: &Object) -> Option<Answer> {
     if workload.condition("Complete").is_some_and(|condition| condition.status == "True") {
         return None;
@@ -36,7 +36,7 @@ pub(crate) fn answer(facts: &Facts, workload: &Object) -> Option<Answer> {
     found.map(|answer| with_state(workload, answer))
 }
 
-/// The answer is a part's; what the whole looks like goes with it.
+/// Adds the workload's state to the diagnosis of one of its parts.
 fn with_state(workload: &Object, answer: Answer) -> Answer {
     let answer = answer.field(workload, "status", count(workload));
     match workload.condition("Progressing").filter(|condition| condition.status == "False") {
@@ -72,14 +72,14 @@ fn wanted(workload: &Object) -> i64 {
     }
 }
 
-/// Its controller may not make what it has to.
+/// Its controller's request to create an object was rejected.
 fn refused(facts: &Facts, workload: &Object) -> Option<Answer> {
     let what = format!("a Pod of {workload}");
     if let Some(failure) = workload.condition("ReplicaFailure").filter(|condition| condition.status == "True") {
         let answer = refusal::answer(&what, failure.message)?;
         return Some(answer.condition(workload, &failure));
     }
-    // Where no condition says it, the event counts while Pods are missing.
+    // Without such a condition, the event counts while Pods are missing.
     let has_condition = matches!(workload.kind(), "Deployment" | "ReplicaSet" | "ReplicationController");
     let is_short = is_below(pods(facts, workload).len(), wanted(workload).max(1));
     if has_condition || is_finished(workload) || !is_short {
@@ -99,7 +99,7 @@ fn managed_elsewhere(job: &Object) -> Option<Answer> {
         .then(|| answer.next(format!("check that {manager} is running")))
 }
 
-/// Its controller has not seen it as it is now.
+/// Its controller has not observed its current generation.
 fn unseen(facts: &Facts, workload: &Object) -> Option<Answer> {
     let generation = workload.number("/metadata/generation").unwrap_or_default();
     let (is_behind, path) = match workload.kind() {
@@ -142,7 +142,7 @@ fn over(facts: &Facts, workload: &Object) -> Option<Answer> {
     Some(answer.condition(workload, &failed))
 }
 
-/// What it made is held up: the next in line, and at the end its Pods.
+/// An object that it owns is blocked: another workload, or a Pod.
 fn below(facts: &Facts, workload: &Object) -> Option<Answer> {
     let next = match workload.kind() {
         "Deployment" => "ReplicaSet",
@@ -158,7 +158,7 @@ fn below(facts: &Facts, workload: &Object) -> Option<Answer> {
     made.into_iter().filter(|one| wanted(one) > 0).find_map(|one| answer(facts, one))
 }
 
-/// Its Pods that still can do what they are for; where these are too few, those that failed say why.
+/// Diagnoses its active Pods, or its failed Pods if too few are active.
 fn of_own_pods(facts: &Facts, workload: &Object) -> Option<Answer> {
     let (over, active): (Vec<&Object>, Vec<&Object>) =
         pods(facts, workload).into_iter().partition(|pod| matches!(pod.text("/status/phase"), "Succeeded" | "Failed"));
@@ -175,7 +175,7 @@ fn pods<'a>(facts: &'a Facts, workload: &Object) -> Vec<&'a Object> {
     facts.all("Pod").filter(|pod| pod.is_of(workload)).collect()
 }
 
-/// What holds up most of these Pods. Those that are ending are being replaced.
+/// The most common diagnosis of these Pods. Terminating ones are skipped, since they are being replaced.
 pub(crate) fn of_pods(facts: &Facts, pods: &[&Object]) -> Option<Answer> {
     let staying: Vec<&&Object> = pods.iter().filter(|pod| pod.deleted().is_none()).collect();
     let mut found: BTreeMap<(Component, String), Vec<Answer>> = BTreeMap::new();
@@ -199,7 +199,7 @@ fn is_suspended(workload: &Object) -> bool {
     workload.at("/spec/suspend") == true
 }
 
-/// Its user has stopped it.
+/// It is paused or suspended.
 fn halted(workload: &Object) -> Option<Answer> {
     let kind = workload.kind().to_lowercase();
     let n = crate::words::flag(workload.namespace());
@@ -256,7 +256,7 @@ fn incomplete(facts: &Facts, workload: &Object) -> Option<Answer> {
     }
     let there = pods(facts, workload).into_iter().filter(|pod| pod.deleted().is_none()).count();
     let missing = usize::try_from(wanted(workload)).unwrap_or_default().saturating_sub(there);
-    // Jobs near their end and StatefulSets in order make fewer at a time.
+    // Jobs near completion and ordered StatefulSets create fewer Pods at a time.
     let is_steady = matches!(workload.kind(), "ReplicaSet" | "ReplicationController" | "DaemonSet") || there == 0;
     (missing > 0 && is_steady && facts.knows("Pod"))
         .then(|| controllers(facts, workload, &format!("has yet to create {}", counted(missing, "Pod"))))

@@ -1,30 +1,31 @@
-//! Containers that end: by themselves, for want of memory, or because a probe failed.
+//! Containers that exit: by themselves, out of memory, or killed for a failed hook or probe.
 
 use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::time;
 
-use super::containers::{is_programs, logs, probe_failure, statuses};
+use super::containers::{is_programs, logs, probe_failure, spec_of, statuses};
+use super::handlers;
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
 use crate::words::{between, count};
 
-/// A container that ran so long is taken for well by the kubelet, which then forgets its former ends.
+/// After this many seconds of running, the kubelet resets a container's backoff.
 const STEADY: i64 = 600;
-/// So often may a container that is ready have been started anew without being in trouble.
+/// The number of restarts that a ready container may have and still count as healthy.
 const MISHAPS: i64 = 1;
-/// Containers run for different times from one end to the next: within so many times the usual one the next is to come.
+/// Run times vary, so the next exit is expected within this multiple of the average.
 const SPREAD: i64 = 3;
-/// Seconds that a Pod has to end in, unless it says otherwise; and how much later its kubelet may see that it did.
+/// The default grace period in seconds, and how much later the kubelet may observe the exit.
 const GRACE: i64 = 30;
 const LATE: i64 = 10;
-/// The exit codes of what SIGKILL and SIGTERM ended.
+/// The exit codes of SIGKILL and SIGTERM.
 const KILLED: [i64; 2] = [137, 143];
-/// How the kubelet calls the end of a container that it did not see: its machine went away under it.
+/// The reason of an exit that the kubelet did not observe, as after a reboot.
 const UNSEEN: &str = "ContainerStatusUnknown";
 
-/// How a container ended.
+/// How a container exited.
 struct End<'a> {
     container: &'a str,
     code: i64,
@@ -46,27 +47,27 @@ impl<'a> End<'a> {
         })
     }
 
-    /// Whether the program ran at all.
+    /// Whether the command ran at all.
     fn ran(&self) -> bool {
         !matches!(self.reason, "StartError" | "ContainerCannotRun")
     }
 
-    /// Whether the container, which runs since `began`, has got over this end: it could be started after all, or it has ended
-    /// so only once, and now its readiness probe fails.
+    /// Whether this exit no longer explains the container that has run since `began`: it was a start failure, or a
+    /// single exit and the readiness probe now fails.
     fn is_behind(&self, facts: &Facts, pod: &Object, restarts: i64, began: Timestamp) -> bool {
         let failure = probe_failure(facts, pod, self.container, "readiness").and_then(Object::event_last);
         !self.ran() || restarts <= MISHAPS && failure.is_some_and(|at| at >= began)
     }
 
-    /// Whether a container that has run for long again will run out of memory as it did: it was started anew more than once,
-    /// and runs for no longer than it used to.
+    /// Whether a long-running container is likely to be OOM-killed again: it has restarted more than once, and has not
+    /// outlived its usual run time.
     fn recurs(&self, facts: &Facts, pod: &Object, restarts: i64, began: Timestamp) -> bool {
         let Some((created, ended)) = pod.created().zip(self.at) else { return false };
         let lived = ended.duration_since(created).as_secs();
         self.reason == "OOMKilled" && restarts > MISHAPS && facts.age(began) * restarts <= SPREAD * lived
     }
 
-    /// The answer that this end is; `restarts` is how often the container was started anew.
+    /// The diagnosis of this exit, for a container with this restart count.
     fn answer(&self, pod: &Object, restarts: i64) -> Answer {
         let Self { container, code, reason, message, at } = self;
         let again = match usize::try_from(restarts) {
@@ -75,9 +76,7 @@ impl<'a> End<'a> {
         };
         let said = if message.is_empty() { String::new() } else { format!(": {}", message.trim()) };
         let (component, word, what) = match *reason {
-            "OOMKilled" => {
-                (Component::Workload, "OOMKilled", "was killed because it used more memory than its limit".to_owned())
-            }
+            "OOMKilled" => (Component::Workload, "OOMKilled", out_of_memory(pod, container)),
             "StartError" | "ContainerCannotRun" if !is_programs(message) => {
                 (Component::Runtime, *reason, "could not be started by the runtime".to_owned())
             }
@@ -96,15 +95,27 @@ impl<'a> End<'a> {
         let answer = answer.field(pod, &format!("status.containerStatuses[{container}]"), ended);
         let previous = if restarts > 0 { " --previous" } else { "" };
         match *reason {
-            "OOMKilled" => answer.next("raise resources.limits.memory, or reduce the container's memory use"),
-            // What never ran has said nothing.
+            "OOMKilled" => {
+                answer.next("raise resources.limits.memory and requests.memory, or reduce the container's memory use")
+            }
+            // A container that never ran has no log.
             _ if !self.ran() => answer,
             _ => answer.next(logs(pod, container, previous)),
         }
     }
 }
 
-/// A container ended and waits for its next start, or has run only shortly since.
+/// Names the limit that an OOM-killed container ran into.
+fn out_of_memory(pod: &Object, container: &str) -> String {
+    let own = spec_of(pod, container)["resources"]["limits"]["memory"].as_str();
+    match (own, pod.at("/spec/resources/limits/memory").as_str()) {
+        (Some(limit), _) => format!("was killed because it used more memory than its limit of {limit}"),
+        (None, Some(limit)) => format!("was killed because the Pod used more memory than its limit of {limit}"),
+        (None, None) => "has no memory limit and was killed because its node ran out of memory".to_owned(),
+    }
+}
+
+/// A container has exited and is waiting to restart, or has restarted recently.
 pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     statuses(pod).find_map(|status| {
         let restarts = status["restartCount"].as_i64().unwrap_or_default();
@@ -124,18 +135,22 @@ pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     })
 }
 
-/// A probe of the container failed, and the kubelet ended it.
+/// The kubelet killed the container because its postStart hook or a probe failed.
 fn killed(facts: &Facts, pod: &Object, end: &End<'_>) -> Option<Answer> {
     if end.reason == "OOMKilled" {
         return None;
     }
     let grace = pod.number("/spec/terminationGracePeriodSeconds").unwrap_or(GRACE);
-    // An older event was of another end. But kubelets tell only the first of many: one that came from outside is like them.
+    // An older event belongs to another exit. But kubelets throttle repeated events, so it still explains an exit by
+    // signal.
     let longest = if KILLED.contains(&end.code) { i64::MAX } else { grace + LATE };
     let is_of_end = |event: &Object| {
         let took = end.at.zip(event.event_last()).map(|(ended, told)| ended.duration_since(told).as_secs());
         took.is_some_and(|seconds| (-1..=longest).contains(&seconds))
     };
+    if let Some(answer) = handlers::post_start_failed(facts, pod, end.container, is_of_end) {
+        return Some(answer);
+    }
     // `Container c failed liveness probe, will be restarted`.
     let probe = |event: &'_ Object| between(event.note(), " failed ", " probe").map(str::to_owned);
     let is_its = |event: &Object| between(event.note(), "Container ", " failed ") == Some(end.container);
@@ -145,10 +160,12 @@ fn killed(facts: &Facts, pod: &Object, end: &End<'_>) -> Option<Answer> {
         .find_map(|event| Some((event, probe(event)?)))?;
     let why = probe_failure(facts, pod, end.container, &probe);
     let said = why.map(|event| format!(": {}", event.note())).unwrap_or_default();
-    let sentence =
-        format!("Container {} of {pod} keeps restarting because its {probe} probe fails{said}", end.container);
+    let outcome = if pod.text("/status/phase") == "Failed" { "was killed" } else { "keeps restarting" };
+    let described = handlers::probe(pod, end.container, &probe);
+    let sentence = format!("Container {} of {pod} {outcome} because its {described} fails{said}", end.container);
     let answer = Answer::new(Component::Workload, "Unhealthy", sentence).event(event);
     let answer = why.into_iter().fold(answer, Answer::event);
+    let answer = handlers::advise(answer, pod, end.container, &probe, &said);
     Some(
         answer
             .next(format!("check the {probe} probe's settings and that the application responds in time"))
@@ -156,7 +173,7 @@ fn killed(facts: &Facts, pod: &Object, end: &End<'_>) -> Option<Answer> {
     )
 }
 
-/// What became of containers that run now, to be told of a Pod that is well.
+/// Describes the past restarts of a healthy Pod.
 pub(crate) fn history(pod: &Object) -> String {
     let told = statuses(pod).filter_map(|status| {
         let restarts = usize::try_from(status["restartCount"].as_i64()?).ok().filter(|restarts| *restarts > 0)?;
@@ -170,8 +187,8 @@ pub(crate) fn history(pod: &Object) -> String {
     told.collect()
 }
 
-/// The end that made the Pod fail.
-pub(super) fn ended(pod: &Object) -> Option<Answer> {
+/// The exit that made the Pod fail.
+pub(super) fn ended(facts: &Facts, pod: &Object) -> Option<Answer> {
     let ends = statuses(pod).filter_map(|status| End::read(status, "state"));
-    ends.into_iter().find(|end| end.code != 0).map(|end| end.answer(pod, 0))
+    ends.into_iter().find(|end| end.code != 0).map(|end| killed(facts, pod, &end).unwrap_or_else(|| end.answer(pod, 0)))
 }

@@ -1,16 +1,16 @@
-//! The scheduler's own account of why no node took a Pod: `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had
-//! untolerated taint(s). preemption: …`.
+//! Parses the scheduler's message about an unschedulable Pod: `0/3 nodes are available: 1 Insufficient cpu, 2 node(s)
+//! had untolerated taint(s). preemption: …`.
 
-/// What the filters said.
+/// The results of the scheduler's filters.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Refusals<'a> {
-    /// Of how many nodes.
+    /// The number of nodes.
     pub(super) nodes: usize,
-    /// How many nodes each reason kept away, the most telling reason first.
+    /// How many nodes each reason excluded, the most relevant reason first.
     pub(super) reasons: Vec<(usize, &'a str)>,
 }
 
-/// Reasons by their words, with ours for them: of what the Pod asks for and nodes have too little of.
+/// Messages about insufficient resources, and their reasons.
 const AMOUNTS: [(&str, &str); 6] = [
     ("Insufficient cpu", "InsufficientCPU"),
     ("Insufficient memory", "InsufficientMemory"),
@@ -19,7 +19,7 @@ const AMOUNTS: [(&str, &str); 6] = [
     ("Insufficient ", "InsufficientResource"),
     ("free ports", "NodePorts"),
 ];
-/// Those of its volumes.
+/// Messages about volumes.
 const VOLUMES: [(&str, &str); 11] = [
     ("persistentvolumeclaim", "PersistentVolumeClaim"),
     ("unbound immediate PersistentVolumeClaims", "UnboundPersistentVolumeClaim"),
@@ -27,14 +27,14 @@ const VOLUMES: [(&str, &str); 11] = [
     ("bound to non-existent pv", "PersistentVolumeNotFound"),
     ("enough free storage", "NotEnoughStorage"),
     ("volume node affinity conflict", "VolumeNodeAffinityConflict"),
-    // Newer schedulers say the same so.
+    // The wording of newer schedulers.
     ("match PersistentVolume's node affinity", "VolumeNodeAffinityConflict"),
     ("available volume zone", "VolumeZoneConflict"),
     ("max volume count", "TooManyVolumes"),
     ("no available disk", "VolumeInUse"),
     ("ReadWriteOncePod", "ReadWriteOncePodConflict"),
 ];
-/// Those of where it may be; often the rest is meant so.
+/// Messages about placement, which often exclude nodes on purpose.
 const PLACES: [(&str, &str); 5] = [
     ("node affinity/selector", "NodeAffinity"),
     ("topology spread constraints", "PodTopologySpread"),
@@ -52,7 +52,7 @@ impl<'a> Refusals<'a> {
         let filters = filters.trim_end_matches(" not found").trim_end_matches('.');
         let one = |part: &'a str| match part.split_once(' ') {
             Some((count, reason)) if count.parse::<usize>().is_ok() => (count.parse().unwrap_or(nodes), reason),
-            // What holds for the whole cluster comes without a number.
+            // A reason that applies to the whole cluster has no count.
             _ => (nodes, part),
         };
         let mut reasons: Vec<(usize, &str)> = Vec::new();
@@ -68,7 +68,7 @@ impl<'a> Refusals<'a> {
         Some(Self { nodes, reasons })
     }
 
-    /// The word for the first reason.
+    /// The CamelCase name of the first reason.
     pub(super) fn word(&self) -> &'static str {
         self.reasons
             .first()
@@ -89,7 +89,7 @@ impl<'a> Refusals<'a> {
     }
 }
 
-/// All of them, from what a user most likely has to change.
+/// All known messages, ordered by how likely the user has to act on them.
 fn known() -> impl Iterator<Item = &'static (&'static str, &'static str)> {
     AMOUNTS.iter().chain(&VOLUMES).chain(&PLACES)
 }

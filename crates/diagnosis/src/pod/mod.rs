@@ -1,8 +1,11 @@
-//! A Pod: its way from the scheduler over its node to containers that are ready. The first step that fails is the answer.
+//! A Pod: from the scheduler through its node to ready containers. The first step that fails is the diagnosis.
 
 mod containers;
 mod exits;
 mod filters;
+mod handlers;
+mod neighbors;
+mod rejection;
 mod sandbox;
 mod scheduling;
 
@@ -14,22 +17,25 @@ use crate::node;
 use crate::object::Object;
 
 pub(crate) use exits::history;
+pub(crate) use handlers::pre_stop_note;
+pub use neighbors::needs_other_pods;
 
 type Rule = fn(&Facts, &Object) -> Option<Answer>;
 
-/// The steps in their order. Events of starting count only while something is to be started.
-const STEPS: [Rule; 8] = [
+/// The steps in order. Start-up events count only while a container has yet to start.
+const STEPS: [Rule; 9] = [
     scheduling::answer,
     on_node,
-    refused,
+    rejection::answer,
     containers::waiting,
+    handlers::post_start_pending,
     sandbox::answer,
     exits::answer,
     sandbox::pulling,
     containers::unready,
 ];
 
-/// What holds the Pod up.
+/// Diagnoses a Pod.
 pub(crate) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     match pod.text("/status/phase") {
         "Succeeded" => None,
@@ -38,12 +44,12 @@ pub(crate) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     }
 }
 
-/// Whether it serves.
+/// Whether its Ready condition is true.
 pub(crate) fn is_ready(pod: &Object) -> bool {
     pod.condition("Ready").is_some_and(|ready| ready.status == "True")
 }
 
-/// The Pod's node is in trouble. What runs already is none of the runtime's or the network's any more.
+/// The Pod's node has a fault. Faults of the runtime or the network do not affect a Pod that is already ready.
 fn on_node(facts: &Facts, pod: &Object) -> Option<Answer> {
     let name = pod.text("/spec/nodeName");
     let Some(node) = facts.find("Node", "", name) else {
@@ -66,28 +72,15 @@ fn on_node(facts: &Facts, pod: &Object) -> Option<Answer> {
     if is_ready(pod) { None } else { node::trouble(facts, node).filter(|answer| answer.component != Component::Node) }
 }
 
-/// It is over and did not succeed.
+/// The Pod is in the phase Failed.
 fn failed(facts: &Facts, pod: &Object) -> Answer {
-    refused(facts, pod).or_else(|| exits::ended(pod)).unwrap_or_else(|| {
+    rejection::answer(facts, pod).or_else(|| exits::ended(facts, pod)).unwrap_or_else(|| {
         let message = pod.text("/status/message");
         Answer::new(Component::Workload, "Failed", format!("{pod} failed. {message}").trim_end().to_owned())
     })
 }
 
-/// The Pod as a whole was ended or refused by its node: evicted, or it did not fit.
-fn refused(_: &Facts, pod: &Object) -> Option<Answer> {
-    let reason = Some(pod.text("/status/reason")).filter(|reason| !reason.is_empty())?;
-    let message = pod.text("/status/message");
-    let component = match reason {
-        "Evicted" | "NodeLost" | "NodeShutdown" | "Terminated" => Component::Node,
-        "DeadlineExceeded" => Component::Workload,
-        _ => Component::Kubelet,
-    };
-    let answer = Answer::new(component, reason, format!("{pod} was terminated by its node ({reason}): {message}"));
-    Some(answer.field(pod, "status.reason", reason))
-}
-
-/// Containers are ready, but somebody else has to say so too.
+/// The containers are ready, but a readiness gate is not.
 fn gates(pod: &Object) -> Option<Answer> {
     let ready = pod.condition("Ready").filter(|ready| ready.status != "True")?;
     let gates = pod.list("/spec/readinessGates").iter().filter_map(|gate| gate["conditionType"].as_str());

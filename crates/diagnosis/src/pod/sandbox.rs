@@ -1,5 +1,4 @@
-//! Between the scheduler and the first container: volumes, the sandbox and its network, images. The kubelet tells in events
-//! what fails.
+//! Between scheduling and the first container: volumes, the sandbox, its network and images. Failures appear as events.
 
 use super::containers::{is_being_made, statuses};
 use crate::answer::{Answer, Component};
@@ -8,8 +7,8 @@ use crate::object::Object;
 use crate::words::between;
 use crate::{calls, claim};
 
-/// What a kubelet cannot do before containers start, and whose fault it is unless the words say otherwise.
-const FAILURES: [(&str, Component); 8] = [
+/// The event reasons of such failures, and the component at fault unless the message indicates another.
+const FAILURES: [(&str, Component); 9] = [
     ("FailedMount", Component::Volume),
     ("FailedAttachVolume", Component::Volume),
     ("FailedMapVolume", Component::Volume),
@@ -17,13 +16,14 @@ const FAILURES: [(&str, Component); 8] = [
     ("FailedPodSandBoxStatus", Component::Runtime),
     ("NetworkNotReady", Component::Network),
     ("FailedCreatePodContainer", Component::Kubelet),
+    ("FailedPrepareDynamicResources", Component::Kubelet),
     ("FailedValidation", Component::Kubelet),
 ];
 
-/// What it does when volumes, sandbox and network stand.
+/// Events that show that the volumes, sandbox and network are set up.
 const BEYOND: [&str; 4] = ["Pulling", "Pulled", "Created", "Started"];
 
-/// Nothing of the Pod runs, and its node said why.
+/// No container has started yet.
 pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     if has_begun(pod) {
         return None;
@@ -32,8 +32,10 @@ pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     let beyond = facts.event(pod, &BEYOND).and_then(Object::event_last);
     match facts.event(pod, &reasons).filter(|event| beyond.is_none() || event.event_last() > beyond) {
         Some(event) => {
-            let answer = failed(pod, event);
-            // A claim that has no volume says more than that it cannot be mounted.
+            // The kubelet's timeout is only the symptom of a failed attachment.
+            let cause = facts.event(pod, &["FailedAttachVolume"]).filter(|_| event.note().contains("VolumeAttachment"));
+            let answer = failed(pod, cause.unwrap_or(event));
+            // An unbound claim is a more specific cause than the mount failure.
             let claim = claim::of_pod(facts, pod).filter(|_| answer.component == Component::Volume);
             Some(claim.map_or(answer, |claim| claim.event(event)))
         }
@@ -41,7 +43,7 @@ pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     }
 }
 
-/// A container waits for its image, which takes its time; others may run already.
+/// A container is waiting for an image pull. Others may already be running.
 pub(super) fn pulling(facts: &Facts, pod: &Object) -> Option<Answer> {
     if !statuses(pod).any(is_being_made) && has_begun(pod) {
         return None;
@@ -72,17 +74,32 @@ fn failed(pod: &Object, event: &Object) -> Answer {
         Component::Runtime => blame(note),
         Component::Volume => (Component::Volume, "a volume cannot be set up"),
         Component::Network => (Component::Network, "its node has no pod network"),
-        other => (other, "the kubelet cannot start it"),
+        other => (other, "its kubelet cannot prepare it"),
     };
     let answer = Answer::new(component, reason, format!("{pod} cannot start because {what}: {note}")).event(event);
     match component {
-        Component::Volume => answer.next("check that the volume's source and keys exist in the Pod's namespace"),
+        Component::Volume => answer.next(volume_advice(note)),
         Component::Network => answer.next("check the network plugin's configuration and log on the Pod's node"),
         _ => answer,
     }
 }
 
-/// Who failed when a sandbox was to be made.
+fn volume_advice(note: &str) -> &'static str {
+    let causes = [
+        ("Multi-Attach error", "delete the Pod that uses the volume, or run both Pods on one node"),
+        (
+            "registered CSI drivers",
+            "check that the CSI driver's node plugin runs on the Pod's node: kubectl get csinodes",
+        ),
+        ("VolumeAttachment", "check that the CSI driver's attacher is running: kubectl get volumeattachments"),
+        ("AttachVolume.Attach", "check the log of the CSI driver's controller plugin"),
+        ("rpc error", "check the log of the CSI driver's node plugin on the Pod's node"),
+    ];
+    let known = causes.into_iter().find(|(text, _)| note.contains(text));
+    known.map_or("check that the volume's source and keys exist in the Pod's namespace", |(_, advice)| advice)
+}
+
+/// The component behind a failure to create the sandbox.
 fn blame(note: &str) -> (Component, &'static str) {
     let says = |words: &[&str]| words.iter().any(|word| note.contains(word));
     if says(&["sandbox image", "failed to pull image", "pause image"]) {
@@ -94,7 +111,7 @@ fn blame(note: &str) -> (Component, &'static str) {
     }
 }
 
-/// The kubelet has the Pod and says nothing yet.
+/// The kubelet has reported no failure yet.
 fn untold(facts: &Facts, pod: &Object) -> Answer {
     let scheduled = pod.condition("PodScheduled").and_then(|condition| condition.since).or_else(|| pod.created());
     let node = pod.text("/spec/nodeName");

@@ -1,4 +1,4 @@
-//! A Pod that has no node yet: has the scheduler looked at it, and what did the nodes lack?
+//! An unscheduled Pod: whether the scheduler has processed it, and what the nodes lack.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::object::{Condition, Object};
 use crate::words::quoted;
 use crate::{claim, deletion, node};
 
-/// What kubelets and controllers taint nodes with that are not well.
+/// The taints of unhealthy nodes.
 const UNWELL: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
 
 pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
@@ -23,6 +23,9 @@ pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     }
     if let Some(gate) = pod.list("/spec/schedulingGates").first() {
         return Some(gated(pod, gate["name"].as_str().unwrap_or_default()));
+    }
+    if let Some(answer) = claim::blocks_scheduling(facts, pod) {
+        return Some(answer);
     }
     match pod.condition("PodScheduled").filter(|condition| condition.status == "False") {
         Some(condition) => Some(unschedulable(facts, pod, &condition)),
@@ -85,12 +88,13 @@ fn unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>) -> Answ
         "InsufficientMemory" => asks(facts, pod, answer, "memory"),
         "NodeAffinity" => wants(facts, pod, answer),
         "UntoleratedTaint" => tainted(facts, pod, answer),
+        "NodePorts" => super::neighbors::port_holder(facts, pod, answer),
         "NodeUnschedulable" => answer.next("kubectl uncordon NODE"),
         _ => answer,
     }
 }
 
-/// Every node that the Pod may be on is not well: then that is the cause, and the taint its symptom.
+/// If every eligible node is unhealthy, that is the cause and the taint is only its symptom.
 fn only_unwell(facts: &Facts, pod: &Object) -> Option<Answer> {
     let nodes: Vec<&Object> = facts.all("Node").filter(|node| fits(pod, node)).collect();
     let is_unwell = |node: &&Object| untolerated(pod, node).iter().any(|key| UNWELL.contains(&key.as_str()));
@@ -100,7 +104,7 @@ fn only_unwell(facts: &Facts, pod: &Object) -> Option<Answer> {
     nodes.iter().find_map(|node| node::trouble(facts, node))
 }
 
-/// Whether the node has what the Pod's node selector and its required node affinity ask for.
+/// Whether the node matches the Pod's node selector and required node affinity.
 fn fits(pod: &Object, node: &Object) -> bool {
     let labels = node.labels();
     let selected = pod.at("/spec/nodeSelector").as_object().into_iter().flatten();
@@ -126,7 +130,7 @@ fn term(term: &Value) -> NodeTerm {
 }
 
 /// Keys of the node's taints that keep the Pod off.
-fn untolerated(pod: &Object, node: &Object) -> Vec<String> {
+pub(super) fn untolerated(pod: &Object, node: &Object) -> Vec<String> {
     let text = |taint: &'_ Value, field: &str| taint[field].as_str().unwrap_or_default().to_owned();
     let mut keys = Vec::new();
     for taint in node.list("/spec/taints") {
@@ -139,7 +143,7 @@ fn untolerated(pod: &Object, node: &Object) -> Vec<String> {
     keys
 }
 
-/// What the Pod asks for, beside what the largest node has.
+/// Compares the Pod's request with the largest node.
 fn asks(facts: &Facts, pod: &Object, answer: Answer, resource: &str) -> Answer {
     let asked = resources::of_pod_with_overhead(pod.at("/spec"), "requests").remove(resource).unwrap_or_default();
     let most = facts.all("Node").filter_map(|node| resources::parse(&node.at("/status/allocatable")[resource])).max();

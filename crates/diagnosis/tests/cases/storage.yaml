@@ -172,3 +172,21 @@ cases:
   says: [local-path.trireme.io]
   objects:
   - {kind: PersistentVolume, metadata: {name: old, uid: v, annotations: {pv.kubernetes.io/provisioned-by: local-path.trireme.io}}, spec: {persistentVolumeReclaimPolicy: Delete}, status: {phase: Released}}
+- about: the scheduler waits for a claim that its provisioner rejects
+  why: Pod/default/shared
+  answer: volume ProvisioningFailed
+  says: [ReadWriteMany]
+  objects:
+  - {kind: StorageClass, metadata: {name: local-path, uid: sc}, provisioner: local-path.trireme.io, volumeBindingMode: WaitForFirstConsumer}
+  - {kind: Pod, metadata: {name: shared, namespace: default, uid: p}, spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: many}}]}, status: {phase: Pending}}
+  - {kind: PersistentVolumeClaim, metadata: {name: many, namespace: default, uid: c}, spec: {storageClassName: local-path}, status: {phase: Pending}}
+  - {kind: Event, metadata: {name: e, namespace: default, uid: e}, reason: ProvisioningFailed, message: access mode ReadWriteMany is not supported, involvedObject: {kind: PersistentVolumeClaim, name: many, uid: c}}
+- about: the node of a Pod's volume has been removed
+  why: Pod/default/db-0
+  answer: volume VolumeNodeNotFound
+  says: [node-2]
+  objects:
+  - {kind: Node, metadata: {name: node-1, uid: n1}}
+  - {kind: Pod, metadata: {name: db-0, namespace: default, uid: p}, spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: rows}}]}, status: {phase: Pending}}
+  - {kind: PersistentVolumeClaim, metadata: {name: rows, namespace: default, uid: c}, spec: {volumeName: pinned}, status: {phase: Bound}}
+  - {kind: PersistentVolume, metadata: {name: pinned, uid: v}, spec: {nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [node-2]}]}]}}}, status: {phase: Bound}}

@@ -1,0 +1,69 @@
+//! Other Pods that hold what a Pod needs: a host port, or a share of a node's resources.
+
+use serde_json::Value;
+use trireme_machinery::resources;
+
+use crate::answer::Answer;
+use crate::facts::Facts;
+use crate::object::{Object, named};
+
+/// Whether the diagnosis would improve with [`Facts::other_pods`], because a Pod lacks a host port or was rejected for room.
+#[must_use]
+pub fn needs_other_pods(facts: &Facts) -> bool {
+    facts.all("Pod").any(|pod| {
+        let reason = pod.text("/status/reason");
+        let lacks_port =
+            pod.condition("PodScheduled").is_some_and(|scheduled| scheduled.message.contains("free ports"));
+        lacks_port || reason == "NodePorts" || reason.starts_with("OutOf")
+    })
+}
+
+/// The unfinished Pods on the Pod's node, or on any node if it has none.
+fn neighbors<'a>(facts: &'a Facts, pod: &'a Object) -> impl Iterator<Item = &'a Object> {
+    let node = pod.text("/spec/nodeName");
+    facts.all("Pod").chain(&facts.other_pods).filter(move |other| {
+        let other_node = other.text("/spec/nodeName");
+        let is_active = !matches!(other.text("/status/phase"), "Succeeded" | "Failed");
+        is_active && !other_node.is_empty() && (node.is_empty() || node == other_node)
+    })
+}
+
+fn host_ports(pod: &Object) -> impl Iterator<Item = &Value> {
+    let sidecars = pod.list("/spec/initContainers").iter().filter(|container| container["restartPolicy"] == "Always");
+    let containers = pod.list("/spec/containers").iter().chain(sidecars);
+    let ports = containers.flat_map(|container| container["ports"].as_array().into_iter().flatten());
+    ports.filter(|port| port["hostPort"].as_i64().is_some_and(|number| number > 0))
+}
+
+/// Such as `8080/TCP`.
+fn port_name(port: &Value) -> String {
+    format!("{}/{}", port["hostPort"], port["protocol"].as_str().unwrap_or("TCP"))
+}
+
+fn conflicts(a: &Value, b: &Value) -> bool {
+    let all_addresses = |port: &Value| matches!(port["hostIP"].as_str(), None | Some("" | "0.0.0.0"));
+    port_name(a) == port_name(b) && (all_addresses(a) || all_addresses(b) || a["hostIP"] == b["hostIP"])
+}
+
+/// Adds the host port that is taken, and the Pod that has it if it is visible.
+pub(super) fn port_holder(facts: &Facts, pod: &Object, answer: Answer) -> Answer {
+    let holder = |port| neighbors(facts, pod).find(|other| host_ports(other).any(|used| conflicts(port, used)));
+    let cause = match host_ports(pod).find_map(|port| Some((port, holder(port)?))) {
+        Some((port, other)) => {
+            let (name, node) = (named("Pod", other.namespace(), other.name()), other.text("/spec/nodeName"));
+            format!("Host port {} on {node} is used by {name}.", port_name(port))
+        }
+        None if host_ports(pod).next().is_none() => return answer,
+        None => format!("It needs host port {}.", host_ports(pod).map(port_name).collect::<Vec<_>>().join(", ")),
+    };
+    answer.because(&cause).next("use another hostPort, or expose the Pod with a Service instead")
+}
+
+/// Adds the Pod that requests the most of a resource on the Pod's node.
+pub(super) fn largest_user(facts: &Facts, pod: &Object, resource: &str, answer: Answer) -> Answer {
+    let request = |other: &Object| resources::of_pod_with_overhead(other.at("/spec"), "requests").remove(resource);
+    let requests = neighbors(facts, pod).filter_map(|other| Some((request(other)?, other)));
+    let Some((amount, other)) = requests.max_by(|(a, _), (b, _)| a.cmp(b)) else { return answer };
+    let name = named("Pod", other.namespace(), other.name());
+    answer.because(&format!("The largest request for {resource} on that node is {amount}, by {name}."))
+}
