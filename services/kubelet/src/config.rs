@@ -1,200 +1,46 @@
-//! Flags, and upstream's KubeletConfiguration.
+//! The kubelet's configuration: flags take precedence over the KubeletConfiguration file, and that over defaults.
 
+mod fields;
+mod file;
+mod flags;
 #[cfg(test)]
 mod kubeadm;
-mod unread;
+mod resources;
+#[cfg(test)]
+mod tests;
+
+pub use flags::Flags;
+pub use resources::ResourceFlags;
+pub(crate) use resources::{CgroupPolicy, EvictionPolicy, ImageGcPolicy};
 
 use crate::cgroup::{self, Driver};
 use crate::error::{Error, Result};
-use crate::pod::pulled::Verification;
+use crate::pod::backoff;
+use crate::pod::images::records::Verification;
 use crate::thresholds::Thresholds;
-use clap::Parser;
-use serde::Deserialize;
+use file::{File, duration};
+use resources::Settings;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_client::ClientArgs;
-use trireme_service::CommonArgs;
-use trireme_service::args::parse_duration;
+use trireme_machinery::quantity::Quantity;
 
-/// Flags of the kubelet: upstream's names and defaults.
-#[derive(Debug, Clone, Parser)]
-#[command(name = "trireme-kubelet", version, about = "Runs the Pods of a node over CRI v1")]
-pub struct Flags {
-    #[command(flatten)]
-    #[allow(missing_docs)]
-    pub common: CommonArgs,
-    #[command(flatten)]
-    #[allow(missing_docs)]
-    pub client: ClientArgs,
-    /// Kubeconfig that is good for asking for a certificate, for a node that has none yet: --kubeconfig is made with it
-    #[arg(long, value_name = "FILE")]
-    pub bootstrap_kubeconfig: Option<PathBuf>,
-    /// Socket of the container runtime
-    #[arg(long, value_name = "ENDPOINT")]
-    pub container_runtime_endpoint: Option<String>,
-    /// Name of the node; the host's name by default
-    #[arg(long, value_name = "NAME")]
-    pub hostname_override: Option<String>,
-    /// Address of the node; by default that of the interface with the default route
-    #[arg(long, value_name = "IP")]
-    pub node_ip: Option<String>,
-    /// Labels to register the node with
-    #[arg(long, value_name = "K=V,…", value_delimiter = ',')]
-    pub node_labels: Vec<String>,
-    /// Taints to register the node with, as key=value:effect
-    #[arg(long, value_name = "TAINT,…", value_delimiter = ',')]
-    pub register_with_taints: Vec<String>,
-    /// With external, the node registers with a taint that the cloud controller manager removes
-    #[arg(long, value_name = "NAME", value_parser = ["external", ""], hide_possible_values = true)]
-    pub cloud_provider: Option<String>,
-    /// The cloud's name of the node
-    #[arg(long, value_name = "ID")]
-    pub provider_id: Option<String>,
-    /// Folder of Pods and their volumes
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/kubelet")]
-    pub root_dir: PathBuf,
-    /// Directory that holds the volumes of the built-in local-path provisioner; without it they cannot be mounted
-    #[arg(long, value_name = "DIR")]
-    pub local_path_dir: Option<PathBuf>,
-    /// Folder of logs of Pods
-    #[arg(long, value_name = "DIR")]
-    pub pod_log_dir: Option<PathBuf>,
-    /// Folder (or file) of manifests of static Pods
-    #[arg(long, value_name = "PATH")]
-    pub pod_manifest_path: Option<PathBuf>,
-    /// Cgroup below which those of Pods are made
-    #[arg(long, value_name = "PATH")]
-    pub cgroup_root: Option<String>,
-    /// Who makes cgroups: cgroupfs or systemd
-    #[arg(long, value_name = "NAME")]
-    pub cgroup_driver: Option<String>,
-    /// Address to serve at
-    #[arg(long, value_name = "IP")]
-    pub address: Option<String>,
-    /// Port to serve at
-    #[arg(long, value_name = "PORT")]
-    pub port: Option<u16>,
-    /// Port of /healthz for everybody; 0: none
-    #[arg(long, value_name = "PORT")]
-    pub healthz_port: Option<u16>,
-    /// Address of /healthz for everybody
-    #[arg(long, value_name = "IP")]
-    pub healthz_bind_address: Option<IpAddr>,
-    /// Certificate to serve with; without one a certificate is made that nobody knows
-    #[arg(long, value_name = "FILE")]
-    pub tls_cert_file: Option<PathBuf>,
-    /// Key of that certificate
-    #[arg(long, value_name = "FILE")]
-    pub tls_private_key_file: Option<PathBuf>,
-    /// Certificate authorities of clients
-    #[arg(long, value_name = "FILE")]
-    pub client_ca_file: Option<PathBuf>,
-    /// Addresses of the cluster's DNS
-    #[arg(long, value_name = "IP,…", value_delimiter = ',')]
-    pub cluster_dns: Vec<String>,
-    /// Domain of the cluster
-    #[arg(long, value_name = "DOMAIN")]
-    pub cluster_domain: Option<String>,
-    /// The node's own resolver configuration
-    #[arg(long, value_name = "FILE")]
-    pub resolv_conf: Option<PathBuf>,
-    /// How often the node's status is looked at
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    pub node_status_update_frequency: Option<Duration>,
-    /// How long the node's Lease holds; it is renewed four times as often
-    #[arg(long, value_name = "SECONDS")]
-    pub node_lease_duration_seconds: Option<i32>,
-    /// How many Pods run at most
-    #[arg(long, value_name = "N")]
-    pub max_pods: Option<i64>,
-    /// Below what of a resource the node is under pressure [default: memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%]
-    #[arg(long, value_name = "SIGNAL<AMOUNT,…")]
-    pub eviction_hard: Option<String>,
-    /// How long a pressure of the node is told after it ended [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    pub eviction_pressure_transition_period: Option<Duration>,
-    /// Sysctls (or beginnings of their names with a *) that Pods may set besides the safe ones
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
-    pub allowed_unsafe_sysctls: Vec<String>,
-    /// A sync joins the trace of what caused it if that is no older
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
-    pub trace_window: Duration,
-    /// Only for compatibility: the runtime knows its pause image
-    #[arg(long, value_name = "IMAGE", hide = true)]
-    pub pod_infra_container_image: Option<String>,
-    /// Folder of volume plugins; none is run from there yet
-    #[arg(long, value_name = "DIR", hide = true)]
-    pub volume_plugin_dir: Option<PathBuf>,
-}
+const TAINT_EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// The part of `kubelet.config.k8s.io/v1beta1` that is read; [`unread`] looks at the rest.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct File {
-    kind: String,
-    api_version: String,
-    address: Option<String>,
-    port: Option<u16>,
-    healthz_port: Option<u16>,
-    healthz_bind_address: Option<IpAddr>,
-    static_pod_path: Option<PathBuf>,
-    tls_cert_file: Option<PathBuf>,
-    tls_private_key_file: Option<PathBuf>,
-    authentication: Authentication,
-    cgroup_root: Option<String>,
-    cgroup_driver: Option<String>,
-    container_runtime_endpoint: Option<String>,
-    #[serde(rename = "clusterDNS")]
-    cluster_dns: Vec<String>,
-    cluster_domain: Option<String>,
-    #[serde(rename = "resolvConf")]
-    resolv_conf: Option<PathBuf>,
-    node_status_update_frequency: Option<String>,
-    node_lease_duration_seconds: Option<i32>,
-    max_pods: Option<i64>,
-    pod_logs_dir: Option<PathBuf>,
-    serialize_image_pulls: Option<bool>,
-    max_parallel_image_pulls: Option<usize>,
-    container_log_max_size: Option<String>,
-    container_log_max_files: Option<usize>,
-    system_reserved: BTreeMap<String, String>,
-    kube_reserved: BTreeMap<String, String>,
-    eviction_hard: BTreeMap<String, String>,
-    eviction_pressure_transition_period: Option<String>,
-    #[serde(rename = "providerID")]
-    provider_id: Option<String>,
-    allowed_unsafe_sysctls: Vec<String>,
-    image_pull_credentials_verification_policy: String,
-    preloaded_images_verification_allowlist: Vec<String>,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Authentication {
-    x509: X509,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct X509 {
-    #[serde(rename = "clientCAFile")]
-    client_ca_file: Option<PathBuf>,
-}
-
-/// What was decided by flags over file over defaults.
+/// The resolved configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The API server, if there is one.
     pub client: ClientArgs,
-    /// With what a node asks that has no certificate yet.
+    /// The credentials with which a new node requests its certificate.
     pub bootstrap_kubeconfig: Option<PathBuf>,
     /// Socket of the runtime.
     pub runtime_endpoint: String,
     /// Name of the node.
     pub node_name: String,
-    /// Address of the node, if it was said.
+    /// Address of the node, if it was specified.
     pub node_ip: Option<String>,
     /// Labels to register with.
     pub node_labels: BTreeMap<String, String>,
@@ -202,31 +48,31 @@ pub struct Config {
     pub taints: Vec<(String, String, String)>,
     /// Whether a cloud controller manager initializes the node.
     pub external_cloud_provider: bool,
-    /// The cloud's name of the node.
+    /// The cloud provider's ID of the node.
     pub provider_id: Option<String>,
-    /// Folder of Pods.
+    /// Directory of Pods and their volumes.
     pub root_dir: PathBuf,
     /// Directory of local-path volumes.
     pub local_path_dir: Option<PathBuf>,
-    /// Folder of logs.
+    /// Directory of container logs.
     pub pod_log_dir: PathBuf,
-    /// Folder of links to logs by container; upstream's when the logs are where upstream has them.
+    /// Directory of links to logs for log collectors; set only if the logs are in their default directory.
     pub container_log_links: Option<PathBuf>,
     /// Static Pods.
     pub manifests: Option<PathBuf>,
     /// Parent of all cgroups.
     pub cgroup_root: String,
-    /// Who makes cgroups; none: ask the runtime.
+    /// The cgroup driver, for a runtime that does not report its own.
     pub cgroup_driver: Option<Driver>,
-    /// Where to serve.
+    /// Address of the HTTPS server.
     pub address: String,
-    /// Where to serve.
+    /// Port of the HTTPS server.
     pub port: u16,
-    /// Where `/healthz` is for everybody; port 0: nowhere.
+    /// Address of the unauthenticated `/healthz`; port 0 disables it.
     pub healthz: (IpAddr, u16),
     /// Certificate and key to serve with.
     pub tls: Option<(PathBuf, PathBuf)>,
-    /// Authorities of clients.
+    /// The CA of client certificates.
     pub client_ca: Option<PathBuf>,
     /// The cluster's DNS.
     pub cluster_dns: Vec<String>,
@@ -234,78 +80,96 @@ pub struct Config {
     pub cluster_domain: String,
     /// The node's resolver.
     pub resolv_conf: PathBuf,
-    /// How often the status is looked at.
+    /// How often the Node's status is computed.
     pub status_frequency: Duration,
-    /// How long the Lease holds.
+    /// Duration of the node's Lease.
     pub lease_seconds: i32,
-    /// How many Pods at most.
+    /// Maximum number of Pods.
     pub max_pods: i64,
-    /// How many pulls side by side.
+    /// Maximum number of concurrent image pulls.
     pub parallel_pulls: usize,
-    /// A log that is longer is put aside.
+    /// Size at which a container's log is rotated.
     pub log_max_bytes: u64,
-    /// So many files of logs are kept for a container.
+    /// Maximum number of log files of a container.
     pub log_max_files: usize,
-    /// What is not for Pods: by resource, reserved amounts and eviction thresholds.
+    /// Resources and amounts that are not allocatable: reservations and hard eviction thresholds.
     pub reserved: Vec<(String, String)>,
-    /// Below what the node is under pressure.
+    /// The hard eviction thresholds.
     pub thresholds: Thresholds,
-    /// How long a pressure is told after it ended.
+    /// How long a pressure condition outlasts its cause.
     pub pressure_period: Duration,
     /// Sysctls that Pods may set besides the safe ones.
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// Which images a Pod must prove that it may have.
+    /// Which images on the node a Pod needs pull credentials for.
     pub verification: Verification,
-    /// How old a cause may be whose trace a sync joins.
+    /// Maximum age of a cause whose trace a sync joins.
     pub trace_window: Duration,
+    pub(crate) eviction: EvictionPolicy,
+    pub(crate) image_gc: ImageGcPolicy,
+    pub(crate) cgroups: CgroupPolicy,
+    /// An image that is never garbage collected, besides the runtime's own sandbox image.
+    pub(crate) sandbox_image: Option<String>,
+    /// Whether logs, exec, attach and port-forward are served.
+    pub(crate) debugging_handlers: bool,
+    /// How often a Pod is synced when nothing changes.
+    pub(crate) sync_period: Duration,
+    /// The longest backoff before a container is restarted.
+    pub(crate) max_restart_backoff: Duration,
+    pub(crate) log_rotation_period: Duration,
+    pub(crate) volume_stats_period: Duration,
+    /// How often the Node's status is written when nothing changes.
+    pub(crate) status_report_period: Duration,
+    pub(crate) status_max_images: usize,
+    /// Whether the kubelet creates its Node, rather than waiting for it.
+    pub(crate) register_node: bool,
+    /// Lowers `max_pods` on a machine with few cores.
+    pub(crate) pods_per_core: Option<i64>,
+    pub(crate) oom_score_adj: i32,
+    pub(crate) max_open_files: Option<u64>,
+    pub(crate) fail_swap_on: bool,
+    pub(crate) fail_cgroup_v1: bool,
+    /// The fields of the file that have no effect, to be logged once logging is set up.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Config {
-    /// Decides.
+    /// Reads the `--config` file, applies flags and defaults, and validates the result.
     pub fn resolve(flags: &Flags) -> Result<Self> {
         let file = match &flags.common.config {
-            Some(path) => read(path)?,
+            Some(path) => File::read(path)?,
             None => File::default(),
         };
         let flags = flags.clone();
-        let node_name = trireme_service::node_name(flags.hostname_override.as_deref())
-            .map_err(|error| Error::Config(format!("{error}; use --hostname-override")))?;
-        let complaints = trireme_machinery::names::is_dns1123_subdomain(&node_name);
-        if !complaints.is_empty() {
-            return Err(Error::Config(format!(
-                "the node's name \"{node_name}\" is not valid: {}",
-                complaints.join("; ")
-            )));
-        }
+        let node_name = node_name(flags.hostname_override.as_deref())?;
+        let taints = taints(&flags, &file)?;
+        let max_restart_backoff = max_restart_backoff(&file)?;
+        let oom_score_adj = oom_score_adj(&flags, &file)?;
         let default_logs = Path::new("/var/log/pods");
         let pod_log_dir = flags.pod_log_dir.or(file.pod_logs_dir).unwrap_or_else(|| default_logs.to_owned());
         let cert = flags.tls_cert_file.or(file.tls_cert_file);
         let key = flags.tls_private_key_file.or(file.tls_private_key_file);
         if cert.is_some() != key.is_some() {
-            return Err(Error::Config(
-                "--tls-cert-file and --tls-private-key-file are given both or not at all".into(),
-            ));
+            return Err(Error::Config("--tls-cert-file and --tls-private-key-file must be set together".into()));
         }
-        let frequency = file.node_status_update_frequency.map(|text| parse_duration(&text)).transpose();
-        let frequency = frequency.map_err(|error| Error::Config(format!("nodeStatusUpdateFrequency: {error}")))?;
+        let status_frequency = duration("nodeStatusUpdateFrequency", file.node_status_update_frequency.as_deref())?;
         let driver = flags.cgroup_driver.or(file.cgroup_driver).map(|name| cgroup::driver(&name)).transpose()?;
-        let bytes = |text: String| trireme_machinery::quantity::Quantity::parse(&text).map(|quantity| quantity.value());
+        let bytes = |text: String| Quantity::parse(&text).map(|quantity| quantity.value());
         let log_max = file.container_log_max_size.map(bytes).transpose();
         let log_max = log_max.map_err(|error| Error::Config(format!("containerLogMaxSize: {error}")))?;
-        let period = file.eviction_pressure_transition_period.map(|text| parse_duration(&text)).transpose();
-        let period = period.map_err(|error| Error::Config(format!("evictionPressureTransitionPeriod: {error}")))?;
         let verification = Verification::of(
             &file.image_pull_credentials_verification_policy,
             &file.preloaded_images_verification_allowlist,
         )?;
-        reservable("systemReserved", &file.system_reserved)?;
-        reservable("kubeReserved", &file.kube_reserved)?;
-        let thresholds = match &flags.eviction_hard {
-            Some(text) => Thresholds::parse(text)?,
-            None => Thresholds::of(file.eviction_hard)?,
-        };
+        let settings = Settings { flags: &flags.resources, file: &file.resources };
+        let thresholds = settings.hard_thresholds(flags.eviction_hard.as_deref())?;
+        let cgroups = settings.cgroups()?;
+        let reserved = cgroups.reserved.iter().map(|(resource, amount)| (resource.clone(), amount.to_string()));
         Ok(Self {
-            client: flags.client,
+            client: ClientArgs {
+                kube_api_qps: flags.client.kube_api_qps.or(file.kube_api_qps.filter(|qps| *qps > 0).map(f64::from)),
+                kube_api_burst: flags.client.kube_api_burst.or(file.kube_api_burst.filter(|burst| *burst > 0)),
+                ..flags.client
+            },
             bootstrap_kubeconfig: flags.bootstrap_kubeconfig,
             runtime_endpoint: flags
                 .container_runtime_endpoint
@@ -320,12 +184,7 @@ impl Config {
                 .filter(|text| !text.is_empty())
                 .map(|text| label(text))
                 .collect::<Result<_>>()?,
-            taints: flags
-                .register_with_taints
-                .iter()
-                .filter(|text| !text.is_empty())
-                .map(|text| taint(text))
-                .collect::<Result<_>>()?,
+            taints,
             external_cloud_provider: flags.cloud_provider.as_deref() == Some("external"),
             provider_id: flags.provider_id.or(file.provider_id),
             root_dir: flags.root_dir,
@@ -348,8 +207,8 @@ impl Config {
             resolv_conf: flags.resolv_conf.or(file.resolv_conf).unwrap_or_else(|| "/etc/resolv.conf".into()),
             status_frequency: flags
                 .node_status_update_frequency
-                .or(frequency)
                 .filter(|frequency| !frequency.is_zero())
+                .or(status_frequency)
                 .unwrap_or(Duration::from_secs(10)),
             trace_window: flags.trace_window,
             lease_seconds: flags.node_lease_duration_seconds.or(file.node_lease_duration_seconds).unwrap_or(40).max(1),
@@ -360,56 +219,82 @@ impl Config {
             },
             log_max_bytes: log_max.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(10 << 20),
             log_max_files: file.container_log_max_files.unwrap_or(5).max(2),
-            reserved: file.system_reserved.into_iter().chain(file.kube_reserved).chain(thresholds.reserved()).collect(),
+            reserved: reserved.chain(thresholds.reserved()).collect(),
             thresholds,
-            // As upstream takes it, none is the default.
             pressure_period: flags
                 .eviction_pressure_transition_period
-                .or(period)
                 .filter(|period| !period.is_zero())
+                .or(duration("evictionPressureTransitionPeriod", file.eviction_pressure_transition_period.as_deref())?)
                 .unwrap_or(Duration::from_secs(300)),
             allowed_unsafe_sysctls: match flags.allowed_unsafe_sysctls.is_empty() {
                 true => file.allowed_unsafe_sysctls,
                 false => flags.allowed_unsafe_sysctls,
             },
             verification,
+            eviction: settings.eviction()?,
+            image_gc: settings.image_gc()?,
+            cgroups,
+            sandbox_image: flags.pod_infra_container_image.filter(|image| !image.is_empty()),
+            debugging_handlers: file.enable_debugging_handlers.unwrap_or(true),
+            sync_period: duration("syncFrequency", file.sync_frequency.as_deref())?.unwrap_or(Duration::from_secs(60)),
+            max_restart_backoff,
+            log_rotation_period: duration(
+                "containerLogMonitorInterval",
+                file.container_log_monitor_interval.as_deref(),
+            )?
+            .unwrap_or(Duration::from_secs(10)),
+            volume_stats_period: duration("volumeStatsAggPeriod", file.volume_stats_agg_period.as_deref())?
+                .unwrap_or(Duration::from_secs(30)),
+            status_report_period: duration("nodeStatusReportFrequency", file.node_status_report_frequency.as_deref())?
+                .or(status_frequency)
+                .unwrap_or(Duration::from_secs(300)),
+            status_max_images: usize::try_from(file.node_status_max_images.unwrap_or(50)).unwrap_or(usize::MAX),
+            register_node: file.register_node.unwrap_or(true),
+            pods_per_core: Some(file.pods_per_core).filter(|pods| *pods > 0),
+            oom_score_adj,
+            max_open_files: Some(file.max_open_files).filter(|files| *files > 0),
+            fail_swap_on: file.fail_swap_on,
+            fail_cgroup_v1: file.fail_cgroup_v1,
+            warnings: file.warnings,
         })
     }
 }
 
-/// Amounts only: a share of what would have to be said for each resource, and upstream takes none.
-fn reservable(field: &str, amounts: &BTreeMap<String, String>) -> Result<()> {
-    for (name, amount) in amounts {
-        if !matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage" | "pid") {
-            return Err(Error::Config(format!("{field}: cannot reserve \"{name}\" resource")));
-        }
-        trireme_machinery::quantity::Quantity::parse(amount).map_err(|error| {
-            Error::Config(format!("{field}: failed to parse quantity \"{amount}\" for \"{name}\" resource: {error}"))
-        })?;
+fn node_name(given: Option<&str>) -> Result<String> {
+    let name = trireme_service::node_name(given)
+        .map_err(|error| Error::Config(format!("{error}; use --hostname-override")))?;
+    let problems = trireme_machinery::names::is_dns1123_subdomain(&name);
+    if !problems.is_empty() {
+        return Err(Error::Config(format!("the node's name \"{name}\" is not valid: {}", problems.join("; "))));
     }
-    Ok(())
+    Ok(name)
 }
 
-fn read(path: &Path) -> Result<File> {
-    let text = std::fs::read_to_string(path).map_err(|error| Error::io("read", path, error))?;
-    let file: File = serde_saphyr::from_str(&text)
-        .map_err(|error| Error::Config(format!("--config={}: {error}", path.display())))?;
-    // A file without a kind holds flags, which the harness has read.
-    if file.kind.is_empty() {
-        return Ok(File::default());
+fn max_restart_backoff(file: &File) -> Result<Duration> {
+    const FIELD: &str = "crashLoopBackOff.maxContainerRestartPeriod";
+    let period = duration(FIELD, file.crash_loop_back_off.max_container_restart_period.as_deref())?;
+    Some(period.unwrap_or(backoff::LONGEST))
+        .filter(|period| (Duration::from_secs(1)..=backoff::LONGEST).contains(period))
+        .ok_or_else(|| Error::Config(format!("{FIELD} must be between 1s and 300s")))
+}
+
+fn oom_score_adj(flags: &Flags, file: &File) -> Result<i32> {
+    Some(flags.oom_score_adj.or(file.oom_score_adj).unwrap_or(-999))
+        .filter(|score| (-1000..=1000).contains(score))
+        .ok_or_else(|| Error::Config("oomScoreAdj (--oom-score-adj) must be between -1000 and 1000".into()))
+}
+
+fn taints(flags: &Flags, file: &File) -> Result<Vec<(String, String, String)>> {
+    if !flags.register_with_taints.is_empty() {
+        return flags.register_with_taints.iter().filter(|text| !text.is_empty()).map(|text| taint(text)).collect();
     }
-    if file.kind != "KubeletConfiguration" || !file.api_version.starts_with("kubelet.config.k8s.io/") {
-        return Err(Error::Config(format!(
-            "--config={}: a KubeletConfiguration of kubelet.config.k8s.io/v1beta1 is wanted, not {} {}",
-            path.display(),
-            file.api_version,
-            file.kind
-        )));
-    }
-    let all: serde_json::Value = serde_saphyr::from_str(&text)
-        .map_err(|error| Error::Config(format!("--config={}: {error}", path.display())))?;
-    unread::check(path, &all)?;
-    Ok(file)
+    let taints = file.register_with_taints.iter().cloned().map(|taint| {
+        if !TAINT_EFFECTS.contains(&taint.effect.as_str()) {
+            return Err(Error::Config(format!("registerWithTaints: invalid effect \"{}\"", taint.effect)));
+        }
+        Ok((taint.key, taint.value.unwrap_or_default(), taint.effect))
+    });
+    taints.collect()
 }
 
 fn label(text: &str) -> Result<(String, String)> {
@@ -421,75 +306,8 @@ fn taint(text: &str) -> Result<(String, String, String)> {
     let bad = || Error::Config(format!("--register-with-taints: \"{text}\" is not key=value:effect"));
     let (key, effect) = text.rsplit_once(':').ok_or_else(bad)?;
     let (key, value) = key.split_once('=').unwrap_or((key, ""));
-    if !matches!(effect, "NoSchedule" | "PreferNoSchedule" | "NoExecute") {
+    if !TAINT_EFFECTS.contains(&effect) {
         return Err(bad());
     }
     Ok((key.to_owned(), value.to_owned(), effect.to_owned()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn flags_win_over_the_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("config.yaml");
-        std::fs::write(
-            &path,
-            "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\nmaxPods: 7\nport: 1\n\
-             clusterDNS: [10.96.0.10]\ncontainerLogMaxSize: 1Mi\nnodeStatusUpdateFrequency: 3s\nunknownThing: {a: 1}\n",
-        )
-        .unwrap();
-        let flags = Flags::parse_from([
-            "x",
-            "--config",
-            path.to_str().unwrap(),
-            "--port",
-            "2",
-            "--hostname-override",
-            "N1",
-            "--node-labels",
-            "a=b,c=",
-        ]);
-        let config = Config::resolve(&flags).unwrap();
-        assert_eq!((config.port, config.max_pods, config.node_name.as_str()), (2, 7, "n1"));
-        assert_eq!((config.log_max_bytes, config.status_frequency), (1 << 20, Duration::from_secs(3)));
-        assert_eq!(config.node_labels.len(), 2);
-        assert_eq!(config.healthz, (Ipv4Addr::LOCALHOST.into(), 10248), "upstream's");
-        let flags = Flags::parse_from(["x", "--hostname-override", "not_valid"]);
-        assert!(Config::resolve(&flags).is_err());
-    }
-
-    fn of_file(text: &str, flags: &[&str]) -> Result<Config> {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("config.yaml");
-        let head = "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n";
-        std::fs::write(&path, format!("{head}{text}")).unwrap();
-        let given = ["x", "--hostname-override=n1", "--config", path.to_str().unwrap()];
-        Config::resolve(&Flags::parse_from(given.iter().chain(flags)))
-    }
-
-    #[test]
-    fn what_has_no_effect_is_not_taken_silently() {
-        assert!(of_file("podPidsLimit: 100\n", &[]).unwrap_err().to_string().contains("podPidsLimit"));
-        assert!(of_file("systemReserved: {cpu: 10%}\n", &[]).unwrap_err().to_string().contains("10%"));
-        assert!(of_file("kubeReserved: {gpu: \"1\"}\n", &[]).is_err());
-        assert!(of_file("imagePullCredentialsVerificationPolicy: Sometimes\n", &[]).is_err());
-        let lone = of_file("", &["--tls-cert-file=/c"]).unwrap_err().to_string();
-        assert!(lone.contains("--tls-private-key-file"), "{lone}");
-        assert!(of_file("tlsPrivateKeyFile: /k\n", &[]).is_err());
-        assert!(of_file("tlsPrivateKeyFile: /k\n", &["--tls-cert-file=/c"]).is_ok());
-    }
-
-    #[test]
-    fn what_is_read() {
-        let text =
-            "allowedUnsafeSysctls: [net.core.somaxconn]\nevictionPressureTransitionPeriod: 30s\nproviderID: a://b\n";
-        let config = of_file(text, &[]).unwrap();
-        assert_eq!(config.allowed_unsafe_sysctls, ["net.core.somaxconn"]);
-        assert_eq!((config.pressure_period, config.provider_id.as_deref()), (Duration::from_secs(30), Some("a://b")));
-        let config = of_file("evictionPressureTransitionPeriod: 0s\n", &[]).unwrap();
-        assert_eq!(config.pressure_period, Duration::from_secs(300), "upstream's default");
-    }
 }

@@ -1,14 +1,15 @@
 //! The one error type of the kubelet.
 
 use std::path::{Path, PathBuf};
+use trireme_service::actor::ActorError;
 
-/// What can go wrong here. Texts end up in events and container statuses, so they say what a user can act on.
+/// An error of the kubelet. Messages end up in events and container statuses, so they are written for users.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A flag or the configuration file.
     #[error("{0}")]
     Config(String),
-    /// Nobody, or somebody who speaks another protocol, answers at the runtime's endpoint.
+    /// The runtime's endpoint is unreachable, or does not serve CRI v1.
     #[error(
         "no usable container runtime at {endpoint}: {reason}. The kubelet needs a runtime that serves CRI v1 there \
          (containerd 1.6 or newer, CRI-O 1.26 or newer); start it or name its socket with --container-runtime-endpoint"
@@ -16,27 +17,27 @@ pub enum Error {
     Runtime {
         /// The endpoint as it was configured.
         endpoint: String,
-        /// What was seen.
+        /// The cause.
         reason: String,
-        /// Somebody is there, so there is no point in waiting.
+        /// A server responded, so there is no point in waiting.
         answers: bool,
     },
-    /// A call that the runtime refused.
+    /// A CRI call failed.
     #[error("{}", .status.message())]
     Cri {
         /// Name of the call.
         call: &'static str,
-        /// The runtime's answer.
+        /// The runtime's response.
         status: Box<tonic::Status>,
     },
-    /// A file or folder of this node.
+    /// An operation on a file or directory failed.
     #[error("{action} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// On what.
+        /// Its target.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// The API server has no such object.
@@ -45,19 +46,19 @@ pub enum Error {
     /// The object changed since it was read.
     #[error("{0}")]
     Conflict(String),
-    /// There is one by that name.
+    /// An object with that name already exists.
     #[error("{0}")]
     Exists(String),
-    /// The API server will not take it, now or later.
+    /// The API server rejected the request; a retry would not help.
     #[error("{0}")]
     Refused(String),
     /// The API server is busy, or could not be reached.
     #[error("{0}")]
     Api(String),
-    /// Something in a Pod that cannot be done on this node; the text is the user's.
+    /// Something that a Pod needs cannot be done on this node.
     #[error("{0}")]
     Pod(String),
-    /// The work was called off because the Pod is to be stopped, or the kubelet is.
+    /// The work was cancelled because the Pod or the kubelet is stopping.
     #[error("context canceled")]
     Cancelled,
 }
@@ -71,7 +72,12 @@ impl Error {
         Self::Io { action, path: path.as_ref().to_owned(), source }
     }
 
-    /// As gRPC's own errors are written, for the events that show them so.
+    /// Converts the failure to reach the actor `name`.
+    pub(crate) fn unavailable(name: &'static str) -> impl Fn(ActorError) -> Self {
+        move |error| Self::Pod(format!("{name}: {error}"))
+    }
+
+    /// The message with the gRPC status code, as upstream's events show it.
     pub fn with_code(&self) -> String {
         match self {
             Self::Cri { status, .. } => {
@@ -85,7 +91,7 @@ impl Error {
         }
     }
 
-    /// Does the runtime or the API server say that there is no such thing?
+    /// Whether the runtime or the API server reported that the object does not exist.
     pub fn is_not_found(&self) -> bool {
         match self {
             Self::Cri { status, .. } => status.code() == tonic::Code::NotFound,

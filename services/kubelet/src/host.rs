@@ -1,4 +1,4 @@
-//! What all Pods of a node share. Everything in here is immutable or has one owner elsewhere.
+//! The state that all Pod workers share. Each part is immutable or has a single owner elsewhere.
 
 use crate::admission::{self, sysctls::Allowlist};
 use crate::api::Api;
@@ -9,6 +9,7 @@ use crate::pod::dns::Resolver;
 use crate::pod::fields::Surroundings;
 use crate::pod::images::Puller;
 use crate::pod::report::Reporter;
+use crate::pressure::Pressure;
 use crate::stats::StatsProvider;
 use crate::volumes::{VolumeManager, VolumeRoot};
 use k8s_openapi::api::core::v1::Service;
@@ -17,10 +18,10 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use trireme_client::Informer;
 
-/// What is known of the machine when the kubelet starts.
+/// The machine's addresses and capacity, measured when the kubelet starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Machine {
-    /// Addresses of the node, the first one first.
+    /// Addresses of the node, the primary one first.
     pub ips: Vec<String>,
     /// CPUs, in thousandths.
     pub milli_cpu: i64,
@@ -28,7 +29,7 @@ pub struct Machine {
     pub memory: i64,
     /// Bytes of the file system below `--root-dir`.
     pub storage: i64,
-    /// What Pods may use of these.
+    /// The share of these that Pods may use.
     pub allocatable: Allocatable,
 }
 
@@ -45,7 +46,7 @@ impl Machine {
     }
 }
 
-/// What is left for Pods.
+/// The resources that are available to Pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Allocatable {
     /// CPUs, in thousandths.
@@ -58,16 +59,18 @@ pub struct Allocatable {
     pub pods: i64,
 }
 
-/// Is the Pod network up? The runtime's own words when it is not.
+/// Whether the Pod network is ready, with the runtime's message if it is not.
 pub type Network = Result<(), String>;
 
-/// What the runtime says that it can do; older ones say nothing.
+/// The features that the runtime reports; older runtimes report none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Features {
-    /// It knows `supplementalGroupsPolicy`.
+    /// It supports `supplementalGroupsPolicy`.
     pub groups_policy: bool,
-    /// Handlers that make mounts read-only with all below them.
+    /// Handlers that support recursive read-only mounts.
     pub read_only_below: BTreeSet<String>,
+    /// Handlers that support user namespaces.
+    pub user_namespaces: BTreeSet<String>,
 }
 
 /// The node, as Pods see it.
@@ -78,7 +81,7 @@ pub struct Host {
     pub cri: Cri,
     /// The API server.
     pub api: Api,
-    /// Folders of Pods.
+    /// The directories of Pods.
     pub volumes: VolumeRoot,
     /// Sets up and tears down volumes.
     pub volume_manager: VolumeManager,
@@ -86,28 +89,30 @@ pub struct Host {
     pub stats: StatsProvider,
     /// Cgroups of Pods.
     pub cgroups: Cgroups,
-    /// Names.
+    /// Builds the DNS configuration of Pods.
     pub resolver: Resolver,
-    /// Images.
+    /// Pulls images.
     pub puller: Puller,
     /// The machine.
     pub machine: Machine,
-    /// All services of the cluster, for environment variables; none when standing alone.
+    /// All services of the cluster, for environment variables; `None` in standalone mode.
     pub services: Option<Informer<Service>>,
     /// Published by the node's status loop.
     pub network: watch::Receiver<Network>,
-    /// What the runtime can do; published with its status.
+    /// The runtime's features, published with its status.
     pub features: watch::Receiver<Features>,
+    /// Published by the eviction manager.
+    pub pressure: watch::Receiver<Pressure>,
     /// Sysctls that Pods may set.
     pub sysctls: Allowlist,
-    /// The kernel confines by AppArmor.
+    /// AppArmor is enabled.
     pub apparmor: bool,
     /// Writes statuses.
     pub reporter: Reporter,
 }
 
 impl Host {
-    /// What of this node a new Pod is judged by.
+    /// The node's properties that admission checks.
     pub fn place(&self) -> admission::Place<'_> {
         admission::Place {
             allocatable: &self.machine.allocatable,
@@ -117,7 +122,7 @@ impl Host {
         }
     }
 
-    /// The services, once they are known.
+    /// All Services, once the informer has synced.
     pub async fn services(&self) -> Vec<Arc<Service>> {
         match &self.services {
             Some(informer) => {
@@ -128,7 +133,7 @@ impl Host {
         }
     }
 
-    /// What fields of the downward API are made of.
+    /// The values of the downward API for a Pod with these addresses.
     pub fn surroundings(&self, pod_ips: &[String]) -> Surroundings {
         self.machine.surroundings(pod_ips)
     }

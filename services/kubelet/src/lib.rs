@@ -1,23 +1,20 @@
 //! The kubelet: Pods on a node over CRI v1.
 //!
-//! # Parts
-//! - [`sources`] tell the [`manager`] which Pods are to be here: the API server (an informer over `spec.nodeName`) and
-//!   manifests in a folder.
-//! - The [`manager`] is an actor. It gives each Pod to a worker and publishes to it what is wanted ([`pod::sync::Desired`]).
-//! - A [`pod::worker`] is an actor, one a Pod. It looks at the runtime, plans ([`pod::plan`], pure), acts, looks again and
-//!   makes the status ([`pod::status`], pure). Probes ([`probe`]) are tasks that tell their worker what they find.
-//! - The [`pod::report`]er is an actor that writes statuses, so that no worker waits for the API server.
-//! - The [`volumes`] manager is an actor that sets up, refreshes and tears down volumes; the [`stats`] provider is an
-//!   actor that measures resource usage.
-//! - [`pleg`] tells the manager which Pods changed in the runtime; [`node`] keeps the Node and its Lease;
-//!   [`server`] is the port.
+//! # Components
+//! - The [`sources`] (the API server and a directory of manifests) send Pods to the [`manager`].
+//! - The [`manager`] is an actor. It admits each Pod and publishes its [`pod::desired::Desired`] state to a worker.
+//! - A [`pod::worker`] is the actor of one Pod. It observes the runtime, plans ([`pod::plan`]), acts and generates the
+//!   status ([`pod::status`]). [`probe`] tasks send it their results.
+//! - Node-wide actors write statuses, manage [`volumes`], measure usage ([`stats`]), evict Pods and collect garbage.
+//! - [`pleg`] reports changes in the runtime, [`node`] maintains the Node and its Lease, and [`server`] serves HTTPS.
 //!
 //! # Invariants
-//! - The runtime is the truth about what runs. A worker keeps nothing that it could not find again: after a crash, or a
-//!   restart of the kubelet, what runs goes on and is taken over by its labels.
-//! - With the API server away, Pods run, are probed and restarted as before; statuses wait, the newest only.
-//! - A Pod is deleted from the API only after nothing of it is left here.
-//! - Without a kubeconfig the kubelet stands alone and runs static Pods.
+//! - The runtime is the source of truth. A worker holds no state that it cannot recover, so containers keep running
+//!   when the kubelet restarts and are adopted by their labels.
+//! - While the API server is unavailable, Pods keep running and are probed and restarted. Only the latest status of
+//!   each is written afterwards.
+//! - A Pod is deleted from the API only after everything of it has been removed from the node.
+//! - Without a kubeconfig the kubelet is standalone and runs only static Pods.
 
 pub mod admission;
 pub mod api;
@@ -26,15 +23,19 @@ mod bootstrap;
 pub mod cgroup;
 pub mod config;
 pub mod cri;
+pub mod csi;
 mod entry;
 pub mod error;
 mod eviction;
+mod gc;
 pub mod host;
 pub mod manager;
 pub mod mirror;
 pub mod node;
+mod node_setup;
 pub mod pleg;
 pub mod pod;
+pub mod pressure;
 pub mod probe;
 mod rotation;
 pub mod server;
@@ -68,23 +69,21 @@ use trireme_service::health::Scope;
 use trireme_service::tasks::OnPanic;
 use volumes::{VolumeManager, VolumeRoot};
 
-/// A runtime that starts together with the kubelet has this long to get there.
-const RUNTIME: Duration = Duration::from_secs(30);
+/// How long to wait for a runtime that starts together with the kubelet.
+const RUNTIME_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs the kubelet until the process is to end. Pods go on running.
-pub async fn run(context: Context, config: Config) -> Result<()> {
-    // Upstream's default. Lowering the score takes CAP_SYS_RESOURCE.
-    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "-999") {
-        tracing::info!(%error, "failed to protect the kubelet from the OOM killer");
-    }
-    let cri = Cri::wait_for(&config.runtime_endpoint, RUNTIME).await?;
-    tracing::info!(runtime = cri.identity().name, version = cri.identity().version, "the runtime speaks CRI v1");
+/// Runs the kubelet until shutdown. Pods keep running after it.
+pub async fn run(context: Context, mut config: Config) -> Result<()> {
+    node_setup::check_machine(&config)?;
+    node_setup::configure_process(&config);
+    let cri = Cri::wait_for(&config.runtime_endpoint, RUNTIME_TIMEOUT).await?;
+    tracing::info!(runtime = cri.identity().name, version = cri.identity().version, "connected to the container runtime");
     let volumes = VolumeRoot::open(&config.root_dir)?;
     volumes::make_closed(&config.pod_log_dir)?;
     if let Some(links) = config.container_log_links.clone()
-        && let Err(error) = tokio::task::spawn_blocking(move || pod::leftovers::sweep(&links)).await
+        && let Err(error) = tokio::task::spawn_blocking(move || pod::runtime::container_files::sweep(&links)).await
     {
-        tracing::warn!(%error, "links to logs that are gone were not looked for");
+        tracing::warn!(%error, "failed to remove dangling log links");
     }
 
     let tasks = Tasks::from(context.tasks.clone());
@@ -97,16 +96,18 @@ pub async fn run(context: Context, config: Config) -> Result<()> {
         Some(client) => Live::api(client, &config.node_name, &tasks),
         None => Standalone::api(),
     };
-    let machine = node::discover(&config)?;
+    node_setup::report_warnings(&config, &*api.events);
     let driver = driver(&config, &cri).await;
-    let cgroups = Cgroups::new(&config.cgroup_root, driver, machine.allocatable)?;
-    let (network_told, network) = watch::channel(node::runtime::Condition::default().network);
-    let (runtime_told, runtime) = watch::channel(node::runtime::Condition::default());
-    // Asked before the first Pod is judged, as one that runs is judged too; `node::runtime` asks again.
+    config.cgroup_driver = Some(driver);
+    let machine = node::discover(&config)?;
+    let cgroups = Cgroups::with_policy(&config.cgroup_root, driver, config.cgroups.clone())?;
+    let (network_tx, network) = watch::channel(node::runtime::Condition::default().network);
+    let (runtime_tx, runtime) = watch::channel(node::runtime::Condition::default());
+    // Admission needs the features at once, also for Pods that are already running. `node::runtime` refreshes them.
     let features = node::runtime::features(&status_of(&cri).await);
-    let (features_told, features) = watch::channel(features);
+    let (features_tx, features) = watch::channel(features);
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let (look_told, last_look) = watch::channel(None);
+    let (relist_tx, last_look) = watch::channel(None);
     let services = client.as_ref().map(|client| Informer::<Service>::builder(client).start(&tasks));
     let records = Arc::new(Records::open(&config.root_dir, config.verification.clone())?);
     if let Ok(images) = cri.list_images().await {
@@ -114,16 +115,19 @@ pub async fn run(context: Context, config: Config) -> Result<()> {
     }
     let (objects, events) = (api.objects.clone(), api.events.clone());
     let (changed, changes) = mpsc::channel(256);
-    let volume_manager = start_volume_manager(&config, &volumes, &machine, &api, changed.clone());
+    let csi = client.as_ref().map(|client| csi::Csi::start(volumes.root_dir(), &config.node_name, client, &api.events));
+    let volume_manager = start_volume_manager(&config, &volumes, &machine, &api, csi.transpose()?, changed.clone());
     let stats = stats::StatsProvider::start(stats::Sources {
         node_name: config.node_name.clone(),
         root_dir: volumes.root_dir().to_owned(),
         pod_log_dir: config.pod_log_dir.clone(),
         memory_capacity: machine.memory.unsigned_abs(),
+        volume_period: config.volume_stats_period,
         cri: cri.clone(),
         cgroups: cgroups.reader(),
         volumes: volume_manager.clone(),
     });
+    let (pressure_tx, pressure) = watch::channel(eviction::initial_pressure(&config, &stats).await?);
     let host = Arc::new(Host {
         puller: Puller::new(cri.clone(), objects, events, config.parallel_pulls, records),
         reporter: Reporter::start(api.pods.clone()),
@@ -142,6 +146,7 @@ pub async fn run(context: Context, config: Config) -> Result<()> {
         services,
         network,
         features,
+        pressure,
         sysctls: Allowlist::new(&kernel, &config.allowed_unsafe_sysctls)?,
         apparmor: admission::apparmor::is_enabled(),
         config,
@@ -150,33 +155,37 @@ pub async fn run(context: Context, config: Config) -> Result<()> {
     let spawn = |name: &'static str, task: futures::future::BoxFuture<'static, ()>| {
         context.tasks.spawn_until_shutdown(name, OnPanic::Shutdown, task);
     };
-    spawn("runtime status", Box::pin(node::runtime::ask(cri.clone(), runtime_told, network_told, features_told)));
-    let pods = start_pods(&context, &host, client, &tasks, (runtime.clone(), look_told), (changed, changes));
+    spawn("runtime status", Box::pin(node::runtime::ask(cri.clone(), runtime_tx, network_tx, features_tx)));
+    spawn("node allocatable", Box::pin(node_setup::enforce_allocatable(host.clone())));
+    let pods = start_pods(&context, &host, client, &tasks, (runtime.clone(), relist_tx), (changed, changes));
+    let collector = gc::GarbageCollector::start(host.clone(), pods.clone());
+    let eviction = eviction::start(host.clone(), pods.clone(), collector, pressure_tx);
     let (listener, port) = server::bind(&host.config)?;
     let (handle, serving) = server::serve(host.clone(), pods, context.health.clone(), listener)?;
     tracing::info!(node = host.config.node_name, port, "serving");
     let server = actix_web::rt::spawn(serving);
     let healthz = actix_web::rt::spawn(server::healthz::serve(host.config.healthz.0, host.config.healthz.1));
     register(&context, &host, &api, port, runtime, last_look);
-    // Only where it is asked for: several kubelets may share a machine.
+    // There is no default address, since several kubelets may share a machine.
     context.serve_pages("", None).await.map_err(|error| Error::Config(error.to_string()))?;
 
     context.shutdown.cancelled().await;
+    eviction.stop();
     healthz.abort();
     handle.stop(true).await;
     match server.await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(error)) => Err(Error::Config(format!("the server ended: {error}"))),
-        Err(error) => Err(Error::Config(format!("the server ended: {error}"))),
+        Ok(Err(error)) => Err(Error::Config(format!("the server failed: {error}"))),
+        Err(error) => Err(Error::Config(format!("the server failed: {error}"))),
     }
 }
 
-/// What the runtime says of itself, when it answers within a few tries.
+/// The runtime's status, or an empty one if it does not respond within a few attempts.
 async fn status_of(cri: &Cri) -> trireme_proto::runtime::v1::StatusResponse {
     for _ in 0..3 {
         match cri.status().await {
-            Ok(answer) => return answer,
-            Err(error) => tracing::info!(%error, "the runtime does not tell what it can do"),
+            Ok(response) => return response,
+            Err(error) => tracing::info!(%error, "failed to get the runtime's features"),
         }
     }
     Default::default()
@@ -184,20 +193,23 @@ async fn status_of(cri: &Cri) -> trireme_proto::runtime::v1::StatusResponse {
 
 fn connect(config: &Config) -> Result<Option<Client>> {
     if config.client.kubeconfig.is_none() && config.client.master.is_none() {
-        tracing::info!("no --kubeconfig: the kubelet stands alone and runs static Pods only");
+        tracing::info!("no --kubeconfig; running in standalone mode with static Pods only");
         return Ok(None);
     }
-    let wrong = |error: trireme_client::Error| Error::Config(error.to_string());
-    let client = trireme_client::Config::from_args(&config.client, "kubelet").map_err(wrong)?;
-    Client::new(client).map(Some).map_err(wrong)
+    let invalid = |error: trireme_client::Error| Error::Config(error.to_string());
+    let client = trireme_client::Config::from_args(&config.client, "kubelet").map_err(invalid)?;
+    Client::new(client).map(Some).map_err(invalid)
 }
 
-/// The driver as it was said, else as the runtime says, else cgroupfs.
+/// The runtime's cgroup driver if it reports one, else the configured one, else cgroupfs.
 async fn driver(config: &Config, cri: &Cri) -> Driver {
     let of_runtime = cri.cgroup_driver().await.map(|driver| match driver {
         CgroupDriver::Systemd => Driver::Systemd,
         CgroupDriver::Cgroupfs => Driver::Cgroupfs,
     });
+    if let Some((runtime, configured)) = of_runtime.zip(config.cgroup_driver).filter(|(one, other)| one != other) {
+        tracing::info!(?runtime, ?configured, "using the runtime's cgroup driver instead of the configured one");
+    }
     of_runtime.or(config.cgroup_driver).unwrap_or(Driver::Cgroupfs)
 }
 
@@ -206,11 +218,13 @@ fn start_volume_manager(
     root: &VolumeRoot,
     machine: &host::Machine,
     api: &Api,
+    csi: Option<csi::Csi>,
     changed: mpsc::Sender<pleg::Changed>,
 ) -> VolumeManager {
     VolumeManager::start(volumes::Dependencies {
         root: root.clone(),
         local_path_dir: config.local_path_dir.clone(),
+        csi,
         around: machine.surroundings(&[]),
         objects: api.objects.clone(),
         events: api.events.clone(),
@@ -219,13 +233,13 @@ fn start_volume_manager(
     })
 }
 
-/// The manager and what feeds it.
+/// Starts the manager and its sources.
 fn start_pods(
     context: &Context,
     host: &Arc<Host>,
     client: Option<Client>,
     tasks: &Tasks,
-    (runtime, look_told): (watch::Receiver<node::runtime::Condition>, watch::Sender<Option<std::time::Instant>>),
+    (runtime, relist_tx): (watch::Receiver<node::runtime::Condition>, watch::Sender<Option<std::time::Instant>>),
     (changed, mut changes): (mpsc::Sender<pleg::Changed>, mpsc::Receiver<pleg::Changed>),
 ) -> trireme_service::actor::Address<manager::Manager> {
     let config = &host.config;
@@ -242,17 +256,18 @@ fn start_pods(
         let follow = sources::file::follow(manifests, config.node_name.clone(), pods.clone(), births);
         spawn("static pods", Box::pin(follow));
     }
-    spawn("relist", Box::pin(pleg::relist(host.cri.clone(), changed.clone(), look_told)));
+    spawn("relist", Box::pin(pleg::relist(host.cri.clone(), changed.clone(), relist_tx)));
     spawn("container events", Box::pin(pleg::listen(host.cri.clone(), changed, runtime)));
-    spawn("log rotation", Box::pin(rotation::keep(host.cri.clone(), config.log_max_bytes, config.log_max_files)));
-    spawn("storage limits", Box::pin(eviction::enforce_storage_limits(host.stats.clone(), pods.clone())));
-    let told = pods.clone();
+    let rotation =
+        rotation::keep(host.cri.clone(), config.log_max_bytes, config.log_max_files, config.log_rotation_period);
+    spawn("log rotation", Box::pin(rotation));
+    let manager = pods.clone();
     spawn(
         "runtime changes",
         Box::pin(async move {
             while let Some(change) = changes.recv().await {
-                if let Err(error) = told.send(FromRuntime(change)).await {
-                    tracing::warn!(%error, "a change of the runtime was lost; the next look finds it");
+                if let Err(error) = manager.send(FromRuntime(change)).await {
+                    tracing::warn!(%error, "dropped a runtime event; the next sync catches up");
                 }
             }
         }),
@@ -260,7 +275,7 @@ fn start_pods(
     pods
 }
 
-/// The node's object and Lease, if there is an API server.
+/// Reports readiness, and maintains the Node and its Lease if there is an API server.
 fn register(
     context: &Context,
     host: &Arc<Host>,
@@ -290,6 +305,7 @@ fn register(
         cri: host.cri.clone(),
         runtime,
         last_look,
+        pressure: host.pressure.clone(),
         nodes: nodes.clone(),
         events: api.events.clone(),
     };

@@ -1,17 +1,19 @@
-//! The actor that knows which Pods are to be on this node, and gives each to a worker.
+//! The actor that tracks the node's Pods and gives each a worker.
 //!
-//! It alone decides what a Pod's worker is to want ([`Desired`]); workers alone touch the runtime. Once all sources have
-//! been read, what the runtime has and no source knows is given to a worker too, which stops it.
+//! Only the manager decides a Pod's [`Desired`] state, and only workers change the runtime. Once all sources have been
+//! read, a Pod that exists only in the runtime gets a worker too, which stops it.
 
 use crate::admission::{self, resize};
+use crate::blocking;
 use crate::cri::names;
 use crate::host::Host;
 use crate::mirror::{self, Mirrors, key};
-use crate::pod::sync::Desired;
-use crate::pod::view;
+use crate::pod::desired::{Desired, Eviction};
+use crate::pod::qos::{self, Class};
 use crate::pod::worker::{self, Wake, Worker};
+use crate::pod::{resources, view};
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, MessageResult, WrapFuture as _};
-use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -20,9 +22,9 @@ use tokio::sync::watch;
 use trireme_service::actor::{self, Address, Limits};
 use trireme_telemetry::Cause;
 
-/// Every so often the manager looks for what nobody knows.
+/// How often the manager looks for orphans and retries resizes.
 const HOUSEKEEPING: Duration = Duration::from_secs(2);
-/// A Pod that is done here but still in the API after this time is tried again.
+/// If a terminated Pod is still in the API after this time, its deletion is retried.
 const LINGER: Duration = Duration::from_secs(30);
 
 /// From the API server.
@@ -30,19 +32,19 @@ const LINGER: Duration = Duration::from_secs(30);
 pub enum FromApi {
     /// A Pod is new or changed.
     Pod {
-        /// As it is now.
+        /// Its current state.
         pod: Arc<Pod>,
-        /// Why.
+        /// The trace context of the change.
         cause: Cause,
     },
     /// A Pod is gone.
     Gone {
-        /// As it was.
+        /// Its last state.
         pod: Arc<Pod>,
-        /// Why.
+        /// The trace context of the deletion.
         cause: Cause,
     },
-    /// All Pods of the first list have been told, or will be in a moment.
+    /// The initial list of Pods.
     Synced(Vec<Arc<Pod>>),
 }
 
@@ -54,7 +56,7 @@ pub struct FromFiles(pub Vec<Arc<Pod>>);
 #[derive(Debug)]
 pub struct FromRuntime(pub crate::pleg::Changed);
 
-/// What the kubelet's port asks.
+/// A lookup by the kubelet's server.
 #[derive(Debug, Clone)]
 pub enum Query {
     /// A Pod by name, and by uid if that is given.
@@ -73,24 +75,33 @@ pub enum Query {
 /// Stops a Pod and fails it with the reason `Evicted`.
 pub(crate) struct Evict {
     pub(crate) uid: String,
-    pub(crate) message: String,
+    pub(crate) eviction: Eviction,
 }
 
-struct Farewell(String);
+/// Lists the desired state of every Pod. The response is `None` until all sources have been read.
+pub(crate) struct ListPods;
+
+/// A worker has removed everything of the Pod with this UID.
+struct Terminated(String);
+
+/// The Node object that new Pods are admitted against, unless it could not be read.
+pub(crate) struct NodeChanged(pub(crate) Option<Arc<Node>>);
+
+/// The Pods that have sandboxes or containers in the runtime, by UID.
 struct Orphans(HashMap<String, Pod>);
 
 macro_rules! message {
     ($($type:ty => $result:ty),* $(,)?) => { $(impl Message for $type { type Result = $result; })* };
 }
-message!(FromApi => (), FromFiles => (), FromRuntime => (), Query => Vec<Arc<Pod>>, Farewell => (), Orphans => ());
-message!(Evict => ());
+message!(FromApi => (), FromFiles => (), FromRuntime => (), Query => Vec<Arc<Pod>>, Terminated => (), Orphans => ());
+message!(NodeChanged => (), Evict => (), ListPods => Option<Vec<Desired>>);
 
 struct Entry {
     desired: watch::Sender<Desired>,
     worker: Address<Worker>,
     finished: Option<Instant>,
-    /// Wanted again while it is being stopped.
-    again: Option<Arc<Pod>>,
+    /// The Pod, if its source added it again while it is being stopped.
+    readded: Option<Arc<Pod>>,
     /// The Pod as the API has it, while its resize is not granted.
     resized: Option<Arc<Pod>>,
 }
@@ -101,22 +112,25 @@ pub struct Manager {
     own: watch::Receiver<Option<Address<Manager>>>,
     births: watch::Sender<u64>,
     entries: HashMap<String, Entry>,
+    node: Option<Arc<Node>>,
     mirrors: Mirrors,
     mirroring: mirror::Keeper,
     api_ready: bool,
     files_ready: bool,
-    /// The runtime is being searched for what nobody knows.
+    /// The runtime is being searched for orphans.
     searching: bool,
-    /// Pods of which what is left is being removed.
+    /// The UIDs whose directories and cgroups are being removed.
     swept: HashSet<String>,
-    /// Wanted, but only once the sweep is over.
+    /// Pods that wait for the sweep of their UID to finish.
     held: Vec<(Arc<Pod>, Cause)>,
+    /// The CPU request last applied to the cgroup of the Burstable class.
+    burstable_milli_cpu: Option<i64>,
 }
 
-/// Counts how often the manager was made: a new one knows no Pods, and its sources tell it all of them again.
+/// Counts the manager's starts. A restarted manager knows no Pods, so its sources send all of them again.
 pub type Births = watch::Receiver<u64>;
 
-/// Starts the manager. `waits_for` says which sources there are: (the API server, manifests).
+/// Starts the manager. `waits_for` specifies which sources exist: (the API server, manifests).
 pub fn start(host: Arc<Host>, waits_for: (bool, bool)) -> (Address<Manager>, Births) {
     let (publish, own) = watch::channel(None);
     let (births, born) = watch::channel(0);
@@ -125,6 +139,7 @@ pub fn start(host: Arc<Host>, waits_for: (bool, bool)) -> (Address<Manager>, Bir
         own: own.clone(),
         births: births.clone(),
         entries: HashMap::new(),
+        node: None,
         mirrors: Mirrors::new(),
         mirroring: mirror::Keeper::new(&host.api, &host.config.node_name),
         api_ready: !waits_for.0,
@@ -132,6 +147,7 @@ pub fn start(host: Arc<Host>, waits_for: (bool, bool)) -> (Address<Manager>, Bir
         searching: false,
         swept: HashSet::new(),
         held: Vec::new(),
+        burstable_milli_cpu: None,
     };
     let address = actor::spawn("pods", make, Limits { mailbox: 1024, ..Limits::default() });
     publish.send_replace(Some(address.clone()));
@@ -154,19 +170,27 @@ impl Handler<FromApi> for Manager {
         match message {
             FromApi::Pod { pod, .. } if view::is_mirror(&pod) => self.mirrored(pod, true, ctx),
             FromApi::Gone { pod, .. } if view::is_mirror(&pod) => self.mirrored(pod, false, ctx),
-            FromApi::Pod { pod, cause } => self.want(pod, cause),
+            FromApi::Pod { pod, cause } => self.upsert(pod, cause),
             FromApi::Gone { pod, cause } => self.forget(view::uid(&pod), cause),
             FromApi::Synced(pods) => {
                 for pod in pods {
                     if view::is_mirror(&pod) {
                         self.mirrored(pod, true, ctx);
                     } else if !self.entries.contains_key(view::uid(&pod)) {
-                        self.want(pod, Cause::default());
+                        self.upsert(pod, Cause::default());
                     }
                 }
                 self.api_ready = true;
             }
         }
+    }
+}
+
+impl Handler<NodeChanged> for Manager {
+    type Result = ();
+
+    fn handle(&mut self, NodeChanged(node): NodeChanged, _: &mut Self::Context) {
+        self.node = node;
     }
 }
 
@@ -186,7 +210,7 @@ impl Handler<FromFiles> for Manager {
             self.forget(&uid, Cause::default());
         }
         for pod in pods {
-            self.want(pod, Cause::default());
+            self.upsert(pod, Cause::default());
         }
         self.files_ready = true;
         self.mirror(ctx);
@@ -208,11 +232,19 @@ impl Handler<FromRuntime> for Manager {
 impl Handler<Evict> for Manager {
     type Result = ();
 
-    fn handle(&mut self, Evict { uid, message }: Evict, _: &mut Self::Context) {
+    fn handle(&mut self, Evict { uid, eviction }: Evict, _: &mut Self::Context) {
         if let Some(entry) = self.entries.get(&uid) {
-            entry.desired.send_modify(|desired| desired.evicted = desired.evicted.take().or(Some(message)));
+            entry.desired.send_modify(|desired| desired.evicted = desired.evicted.take().or(Some(eviction)));
             entry.wake();
         }
+    }
+}
+
+impl Handler<ListPods> for Manager {
+    type Result = Option<Vec<Desired>>;
+
+    fn handle(&mut self, _: ListPods, _: &mut Self::Context) -> Self::Result {
+        (self.api_ready && self.files_ready).then(|| self.all_desired().collect())
     }
 }
 
@@ -231,16 +263,16 @@ impl Handler<Query> for Manager {
     }
 }
 
-impl Handler<Farewell> for Manager {
+impl Handler<Terminated> for Manager {
     type Result = ();
 
-    fn handle(&mut self, Farewell(uid): Farewell, ctx: &mut Self::Context) {
+    fn handle(&mut self, Terminated(uid): Terminated, ctx: &mut Self::Context) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         if entry.desired.borrow().gone {
-            let again = entry.again.take();
+            let readded = entry.readded.take();
             self.entries.remove(&uid);
-            if let Some(pod) = again {
-                self.want(pod, Cause::default());
+            if let Some(pod) = readded {
+                self.upsert(pod, Cause::default());
             }
             self.mirror(ctx);
         } else {
@@ -256,16 +288,8 @@ impl Handler<Orphans> for Manager {
         self.searching = false;
         for (uid, pod) in pods {
             if !self.entries.contains_key(&uid) {
-                tracing::info!(pod = view::formatted(&pod), "a Pod that nobody wants any more is stopped");
-                self.employ(Desired {
-                    pod: Arc::new(pod),
-                    cause: Cause::default(),
-                    gone: true,
-                    rejected: None,
-                    mirror: None,
-                    resize_pending: None,
-                    evicted: None,
-                });
+                tracing::info!(pod = view::formatted(&pod), "stopping an orphaned Pod");
+                self.start_worker(Desired { gone: true, ..Desired::new(Arc::new(pod), Cause::default()) });
             }
         }
         self.sweep(ctx);
@@ -274,7 +298,7 @@ impl Handler<Orphans> for Manager {
 
 impl Entry {
     fn wake(&self) {
-        // A full mailbox holds a wake already, and a worker that is made again looks first thing.
+        // A full mailbox holds a wake already, and a restarted worker syncs first.
         let _ = self.worker.try_send(Wake);
     }
 }
@@ -284,27 +308,31 @@ impl Manager {
         self.mirrors.get(&key(pod)).is_some_and(|mirror| view::uid(mirror) == uid)
     }
 
+    fn all_desired(&self) -> impl Iterator<Item = Desired> {
+        self.entries.values().map(|entry| entry.desired.borrow().clone())
+    }
+
     fn static_pods(&self) -> Vec<Arc<Pod>> {
-        let all = self.entries.values().map(|entry| entry.desired.borrow().clone());
+        let all = self.all_desired();
         all.filter(|desired| view::is_static(&desired.pod) && !desired.gone).map(|desired| desired.pod).collect()
     }
 
-    /// Removes what is left of Pods that nobody knows. What there is, is looked up here, so that nothing of a Pod that
-    /// comes later is among it; removing it may take long, and is done on a thread of its own.
+    /// Removes the directories and cgroups of unknown Pods. They are listed here, so that none of a Pod that arrives
+    /// later is among them, and removed in the background.
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         if !self.swept.is_empty() {
             return;
         }
         let is_known = |uid: &str| self.entries.contains_key(uid);
-        let folders: Vec<String> = self.host.volumes.pods().into_iter().filter(|uid| !is_known(uid)).collect();
+        let directories: Vec<String> = self.host.volumes.pods().into_iter().filter(|uid| !is_known(uid)).collect();
         let orphans = self.host.cgroups.orphans(is_known);
-        self.swept = folders.iter().cloned().chain(orphans.keys().cloned()).collect();
+        self.swept = directories.iter().cloned().chain(orphans.keys().cloned()).collect();
         if self.swept.is_empty() {
             return;
         }
         let host = self.host.clone();
         let removed = async move {
-            for uid in folders {
+            for uid in directories {
                 if let Err(error) = host.volume_manager.tear_down(&uid).await {
                     tracing::info!(%error, uid, "failed to remove the directory of an orphaned Pod");
                 }
@@ -320,16 +348,16 @@ impl Manager {
         };
         ctx.spawn(removed.into_actor(self).map(|outcome, manager, _| {
             if let Err(error) = outcome {
-                tracing::error!(%error, "what is left of Pods that are gone was not removed");
+                tracing::error!(%error, "failed to clean up after orphaned Pods");
             }
             manager.swept.clear();
             for (pod, cause) in std::mem::take(&mut manager.held) {
-                manager.want(pod, cause);
+                manager.upsert(pod, cause);
             }
         }));
     }
 
-    /// Has static Pods shown in the API as they are.
+    /// Creates and deletes mirror Pods to match the static Pods.
     fn mirror(&mut self, ctx: &mut Context<Self>) {
         if !(self.api_ready && self.files_ready) {
             return;
@@ -343,7 +371,7 @@ impl Manager {
         }
     }
 
-    fn want(&mut self, pod: Arc<Pod>, cause: Cause) {
+    fn upsert(&mut self, pod: Arc<Pod>, cause: Cause) {
         let uid = view::uid(&pod).to_owned();
         if self.swept.contains(&uid) {
             // A static Pod has the uid that it had before.
@@ -356,7 +384,7 @@ impl Manager {
                 return;
             }
             if entry.desired.borrow().gone {
-                entry.again = Some(pod);
+                entry.readded = Some(pod);
                 return;
             }
             self.allocate(pod, Some(cause));
@@ -368,8 +396,13 @@ impl Manager {
             Some(reported) => (Arc::new(reported), Some(pod)),
             None => (pod, None),
         };
-        let rejected = admission::verdict(&pod, &self.admitted_except(&uid), self.host.place());
-        self.employ(Desired { pod, cause, gone: false, rejected, mirror, resize_pending: None, evicted: None });
+        let others = self.admitted_except(&uid);
+        let pressure = *self.host.pressure.borrow();
+        let rejected = pressure
+            .rejection(&pod)
+            .or_else(|| admission::verdict(&pod, &others, self.host.place()))
+            .or_else(|| admission::node::check(&pod, &others, self.node.as_ref()?));
+        self.start_worker(Desired { rejected, mirror, ..Desired::new(pod, cause) });
         if let Some(entry) = self.entries.get_mut(&uid) {
             entry.resized = resized;
         }
@@ -411,30 +444,30 @@ impl Manager {
         pending.into_iter().for_each(|pod| self.allocate(pod, None));
     }
 
-    fn employ(&mut self, desired: Desired) {
+    fn start_worker(&mut self, desired: Desired) {
         let uid = view::uid(&desired.pod).to_owned();
         let name = format!("{}/{}", view::namespace(&desired.pod), view::name(&desired.pod));
         let (sender, receiver) = watch::channel(desired);
         let (own, id) = (self.own.clone(), uid.clone());
-        let farewell = Arc::new(move || {
+        let on_terminated = Arc::new(move || {
             let manager = own.borrow().clone();
             let id = id.clone();
             actix::spawn(async move {
                 if let Some(manager) = manager
-                    && let Err(error) = manager.send(Farewell(id)).await
+                    && let Err(error) = manager.send(Terminated(id)).await
                 {
-                    tracing::warn!(%error, "a worker's farewell was lost");
+                    tracing::warn!(%error, "failed to report a Pod's termination to the manager");
                 }
             });
         });
-        let worker = worker::spawn(&name, self.host.clone(), receiver, farewell);
-        self.entries.insert(uid, Entry { desired: sender, worker, finished: None, again: None, resized: None });
+        let worker = worker::spawn(&name, self.host.clone(), receiver, on_terminated);
+        self.entries.insert(uid, Entry { desired: sender, worker, finished: None, readded: None, resized: None });
     }
 
     fn forget(&mut self, uid: &str, cause: Cause) {
         self.held.retain(|(held, _)| view::uid(held) != uid);
         let Some(entry) = self.entries.get_mut(uid) else { return };
-        entry.again = None;
+        entry.readded = None;
         if entry.finished.is_some() {
             self.entries.remove(uid);
             return;
@@ -446,7 +479,7 @@ impl Manager {
         entry.wake();
     }
 
-    /// A mirror Pod came, changed or went.
+    /// A mirror Pod was added, changed or deleted.
     fn mirrored(&mut self, mirror: Arc<Pod>, present: bool, ctx: &mut Context<Self>) {
         let name = key(&mirror);
         let known = match present {
@@ -470,6 +503,23 @@ impl Manager {
         self.mirror(ctx);
     }
 
+    /// Gives the cgroup of the Burstable class the weight of its Pods' CPU requests, if that has changed.
+    fn weigh_burstable(&mut self, ctx: &mut Context<Self>) {
+        let is_burstable = |desired: &Desired| desired.is_active() && qos::class(&desired.pod) == Class::Burstable;
+        let requests =
+            self.all_desired().filter(is_burstable).map(|desired| resources::pod_request(&desired.pod, true));
+        let milli_cpu = requests.sum();
+        if self.burstable_milli_cpu == Some(milli_cpu) {
+            return;
+        }
+        let host = self.host.clone();
+        let applied = blocking::run(move || host.cgroups.weigh_burstable(milli_cpu));
+        ctx.spawn(applied.into_actor(self).map(move |outcome, manager, _| match outcome {
+            Ok(()) => manager.burstable_milli_cpu = Some(milli_cpu),
+            Err(error) => tracing::debug!(%error, "failed to set the CPU weight of Burstable Pods"),
+        }));
+    }
+
     fn housekeeping(&mut self, ctx: &mut Context<Self>) {
         let lingering: Vec<String> = self
             .entries
@@ -480,19 +530,10 @@ impl Manager {
         for uid in lingering {
             if let Some(entry) = self.entries.remove(&uid) {
                 let desired = entry.desired.borrow().clone();
-                self.employ(desired);
+                self.start_worker(desired);
             }
         }
-        let burstable: i64 = self
-            .entries
-            .values()
-            .map(|entry| entry.desired.borrow().pod.clone())
-            .filter(|pod| crate::pod::qos::class(pod) == crate::pod::qos::Class::Burstable)
-            .map(|pod| crate::pod::resources::pod_request(&pod, true))
-            .sum();
-        if let Err(error) = self.host.cgroups.weigh_burstable(burstable) {
-            tracing::debug!(%error, "the cgroup of burstable Pods has not the weight of their requests");
-        }
+        self.weigh_burstable(ctx);
         if !(self.api_ready && self.files_ready) || self.searching {
             return;
         }
@@ -500,19 +541,19 @@ impl Manager {
         self.mirror(ctx);
         self.searching = true;
         let cri = self.host.cri.clone();
-        let look = async move { unknown(&cri).await };
-        ctx.spawn(look.into_actor(self).map(|found, manager, ctx| match found {
+        let listed = async move { pods_in_runtime(&cri).await };
+        ctx.spawn(listed.into_actor(self).map(|found, manager, ctx| match found {
             Ok(pods) => ctx.notify(Orphans(pods)),
             Err(error) => {
                 manager.searching = false;
-                tracing::debug!(%error, "the runtime can't be searched for orphans");
+                tracing::debug!(%error, "failed to search the runtime for orphans");
             }
         }));
     }
 }
 
-/// All Pods that the runtime has something of, as far as labels tell of them.
-async fn unknown(cri: &crate::cri::Cri) -> crate::error::Result<HashMap<String, Pod>> {
+/// The Pods that have sandboxes or containers in the runtime, reconstructed from their labels.
+async fn pods_in_runtime(cri: &crate::cri::Cri) -> crate::error::Result<HashMap<String, Pod>> {
     let (sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
     let labels = sandboxes.into_iter().map(|one| one.labels).chain(containers.into_iter().map(|one| one.labels));
     Ok(labels

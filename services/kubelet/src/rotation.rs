@@ -7,11 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_proto::runtime::v1 as pb;
 
-const PERIOD: Duration = Duration::from_secs(10);
-
 /// The task that looks after them.
-pub(crate) async fn keep(cri: Cri, max_bytes: u64, max_files: usize) {
-    let mut ticks = tokio::time::interval(PERIOD);
+pub(crate) async fn keep(cri: Cri, max_bytes: u64, max_files: usize, period: Duration) {
+    let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

@@ -1,88 +1,216 @@
-//! Hard eviction thresholds: below how much of a resource the node says that it is under pressure. Written as upstream's
-//! `--eviction-hard`, `nodefs.available<10%,memory.available<100Mi`; whoever names some has no other.
-
-use std::collections::BTreeMap;
-
-use trireme_machinery::quantity::Quantity;
+//! Eviction signals and thresholds, written as in `--eviction-hard=nodefs.available<10%,memory.available<100Mi`.
 
 use crate::error::{Error, Result};
+use std::collections::BTreeMap;
+use std::fmt;
+use trireme_machinery::quantity::{Format, Quantity};
 
-/// Upstream's defaults on Linux.
-const DEFAULTS: [(&str, &str); 3] =
-    [("memory.available", "100Mi"), ("nodefs.available", "10%"), ("nodefs.inodesFree", "5%")];
-/// The signals of upstream. Those of file systems for images alone are taken and not looked at.
-const SIGNALS: [&str; 8] = [
-    "memory.available",
-    "nodefs.available",
-    "nodefs.inodesFree",
-    "imagefs.available",
-    "imagefs.inodesFree",
-    "containerfs.available",
-    "containerfs.inodesFree",
-    "pid.available",
-];
+/// Accepted for compatibility. As upstream, the thresholds of the filesystem that holds the containers apply instead.
+const CONTAINER_FS: [&str; 2] = ["containerfs.available", "containerfs.inodesFree"];
 
-/// Amounts by signal, as they were written.
+/// Something that a node can run out of. If several are low, they are reclaimed in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Signal {
+    Memory,
+    /// The memory left in the cgroup of all Pods.
+    AllocatableMemory,
+    NodeFsBytes,
+    NodeFsInodes,
+    ImageFsBytes,
+    ImageFsInodes,
+    Pids,
+}
+
+impl Signal {
+    const ALL: [Self; 7] = [
+        Self::Memory,
+        Self::AllocatableMemory,
+        Self::NodeFsBytes,
+        Self::NodeFsInodes,
+        Self::ImageFsBytes,
+        Self::ImageFsInodes,
+        Self::Pids,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Memory => "memory.available",
+            Self::AllocatableMemory => "allocatableMemory.available",
+            Self::NodeFsBytes => "nodefs.available",
+            Self::NodeFsInodes => "nodefs.inodesFree",
+            Self::ImageFsBytes => "imagefs.available",
+            Self::ImageFsInodes => "imagefs.inodesFree",
+            Self::Pids => "pid.available",
+        }
+    }
+
+    /// Parses a key of the configuration field `field`. Returns `None` for the `containerfs` signals.
+    pub(crate) fn parse(field: &str, name: &str) -> Result<Option<Self>> {
+        let signal = Self::ALL.into_iter().find(|signal| signal.name() == name);
+        if signal.is_none() && !CONTAINER_FS.contains(&name) {
+            return Err(Error::Config(format!("{field}: unsupported eviction signal {name}")));
+        }
+        Ok(signal)
+    }
+
+    pub(crate) fn resource(self) -> Resource {
+        match self {
+            Self::Memory | Self::AllocatableMemory => Resource::Memory,
+            Self::NodeFsBytes | Self::ImageFsBytes => Resource::Storage,
+            Self::NodeFsInodes | Self::ImageFsInodes => Resource::Inodes,
+            Self::Pids => Resource::Pids,
+        }
+    }
+}
+
+/// What a signal measures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Memory,
+    Storage,
+    Inodes,
+    Pids,
+}
+
+impl Resource {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Memory => "memory",
+            Self::Storage => "ephemeral-storage",
+            Self::Inodes => "inodes",
+            Self::Pids => "pids",
+        }
+    }
+
+    /// An amount of this resource, as messages show it.
+    pub(crate) fn quantity(self, amount: u64) -> Quantity {
+        let format = if matches!(self, Self::Memory | Self::Storage) { Format::BinarySi } else { Format::DecimalSi };
+        Quantity::from_value(i64::try_from(amount).unwrap_or(i64::MAX), format)
+    }
+}
+
+/// An absolute amount, or a share of the capacity.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Thresholds(BTreeMap<String, String>);
+pub(crate) enum Amount {
+    Absolute(Quantity),
+    PartsPerMillion(u64),
+}
 
+impl Amount {
+    const MILLION: u64 = 1_000_000;
+
+    fn parse(text: &str) -> Option<Self> {
+        let Some(percent) = text.strip_suffix('%') else {
+            return Quantity::parse(text).ok().filter(|quantity| !quantity.is_negative()).map(Self::Absolute);
+        };
+        let percent: f64 = percent.parse().ok().filter(|percent| (0.0..=100.0).contains(percent))?;
+        Some(Self::PartsPerMillion((percent * 10_000.0).round() as u64))
+    }
+
+    pub(crate) fn of(&self, capacity: u64) -> u64 {
+        match self {
+            Self::Absolute(quantity) => quantity.value().unsigned_abs(),
+            Self::PartsPerMillion(parts) => {
+                let share = u128::from(capacity) * u128::from(*parts) / u128::from(Self::MILLION);
+                u64::try_from(share).unwrap_or(capacity)
+            }
+        }
+    }
+
+    /// As upstream, both 0% and 100% turn a threshold off.
+    fn disables(&self) -> bool {
+        matches!(self, Self::PartsPerMillion(0 | Self::MILLION))
+    }
+}
+
+impl fmt::Display for Amount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Absolute(quantity) => write!(f, "{quantity}"),
+            Self::PartsPerMillion(parts) => write!(f, "{}%", *parts as f64 / 10_000.0),
+        }
+    }
+}
+
+/// An amount for each of some signals.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Thresholds(BTreeMap<Signal, Amount>);
+
+/// Upstream's hard thresholds on Linux.
 impl Default for Thresholds {
     fn default() -> Self {
-        Self(DEFAULTS.into_iter().map(|(signal, amount)| (signal.to_owned(), amount.to_owned())).collect())
+        let percent = |percent: u64| Amount::PartsPerMillion(percent * 10_000);
+        Self(BTreeMap::from([
+            (Signal::Memory, Amount::Absolute(Resource::Memory.quantity(100 << 20))),
+            (Signal::NodeFsBytes, percent(10)),
+            (Signal::NodeFsInodes, percent(5)),
+            (Signal::ImageFsBytes, percent(15)),
+            (Signal::ImageFsInodes, percent(5)),
+        ]))
     }
 }
 
 impl Thresholds {
-    /// Of a flag.
+    /// Parses the value of `--eviction-hard`.
     pub fn parse(text: &str) -> Result<Self> {
-        let pairs = text.split(',').filter(|pair| !pair.is_empty()).map(|pair| {
-            let (signal, amount) = pair
-                .split_once('<')
-                .ok_or_else(|| Error::Config(format!("--eviction-hard: \"{pair}\" is not SIGNAL<AMOUNT")))?;
-            Ok((signal.to_owned(), amount.to_owned()))
-        });
-        Self::of(pairs.collect::<Result<_>>()?)
+        Self::of(split_pairs("--eviction-hard", text, '<')?)
     }
 
-    /// Of a configuration; one that names none has the defaults.
+    /// Parses `evictionHard`. An empty map gives the defaults.
     pub fn of(amounts: BTreeMap<String, String>) -> Result<Self> {
-        if amounts.is_empty() {
-            return Ok(Self::default());
-        }
-        for (signal, amount) in &amounts {
-            if !SIGNALS.contains(&signal.as_str()) {
-                return Err(Error::Config(format!("evictionHard: \"{signal}\" is no signal")));
-            }
-            if floor(amount, 0).is_none() {
-                return Err(Error::Config(format!("evictionHard: {signal}: \"{amount}\" is no quantity and no share")));
-            }
-        }
-        Ok(Self(amounts))
+        if amounts.is_empty() { Ok(Self::default()) } else { Self::of_field("evictionHard", &amounts) }
     }
 
-    /// Whether so little of so much is too little.
+    /// Parses the configuration field `field`, without any defaults.
+    pub(crate) fn of_field(field: &str, amounts: &BTreeMap<String, String>) -> Result<Self> {
+        let mut parsed = BTreeMap::new();
+        for (name, text) in amounts {
+            let signal = Signal::parse(field, name)?;
+            let amount = Amount::parse(text).ok_or_else(|| {
+                Error::Config(format!("{field}: {name}: \"{text}\" must be a positive quantity or a percentage"))
+            })?;
+            parsed.extend(signal.map(|signal| (signal, amount)));
+        }
+        Ok(Self(parsed))
+    }
+
+    pub(crate) fn without_disk(mut self) -> Self {
+        self.0.retain(|signal, _| !matches!(signal.resource(), Resource::Storage | Resource::Inodes));
+        self
+    }
+
+    pub(crate) fn overridden_by(mut self, other: Self) -> Self {
+        self.0.extend(other.0);
+        self
+    }
+
+    pub(crate) fn get(&self, signal: Signal) -> Option<&Amount> {
+        self.0.get(&signal)
+    }
+
+    pub(crate) fn enabled(&self) -> impl Iterator<Item = (Signal, &Amount)> {
+        self.0.iter().filter(|(_, amount)| !amount.disables()).map(|(signal, amount)| (*signal, amount))
+    }
+
+    /// Whether `available` is below the threshold of the signal with this name.
     pub fn is_crossed(&self, signal: &str, available: u64, capacity: u64) -> bool {
-        self.0.get(signal).and_then(|amount| floor(amount, capacity)).is_some_and(|floor| available < floor)
+        self.enabled().any(|(known, amount)| known.name() == signal && available < amount.of(capacity))
     }
 
-    /// What is kept from Pods: resources, and amounts of them.
+    /// The resources and amounts that hard thresholds subtract from the node's allocatable resources.
     pub fn reserved(&self) -> impl Iterator<Item = (String, String)> {
-        let resource = |signal: &str| match signal {
-            "memory.available" => Some("memory"),
-            "nodefs.available" => Some("ephemeral-storage"),
-            _ => None,
-        };
-        self.0.iter().filter_map(move |(signal, amount)| Some((resource(signal)?.to_owned(), amount.clone())))
+        let reserving = self.enabled().filter(|(signal, _)| matches!(signal, Signal::Memory | Signal::NodeFsBytes));
+        reserving.map(|(signal, amount)| (signal.resource().name().to_owned(), amount.to_string()))
     }
 }
 
-/// The amount itself, of so much; none if it is not one.
-fn floor(amount: &str, capacity: u64) -> Option<u64> {
-    if let Some(share) = amount.strip_suffix('%') {
-        let share: f64 = share.parse().ok().filter(|share| (0.0..=100.0).contains(share))?;
-        return Some((capacity as f64 * share / 100.0) as u64);
-    }
-    u64::try_from(Quantity::parse(amount).ok()?.value()).ok()
+/// Splits the value of a flag such as `a<1,b<2` or `a=1,b=2`.
+pub(crate) fn split_pairs(flag: &str, text: &str, separator: char) -> Result<BTreeMap<String, String>> {
+    let split = |pair: &str| match pair.split_once(separator) {
+        Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
+        None => Err(Error::Config(format!("{flag}: \"{pair}\" must have the form NAME{separator}VALUE"))),
+    };
+    text.split(',').filter(|pair| !pair.is_empty()).map(split).collect()
 }
 
 #[cfg(test)]
@@ -90,19 +218,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_and_amounts() {
-        let all = Thresholds::default();
-        assert!(all.is_crossed("nodefs.available", 9, 100) && !all.is_crossed("nodefs.available", 10, 100));
-        assert!(all.is_crossed("memory.available", (100 << 20) - 1, 1 << 40));
-        let some = Thresholds::parse("nodefs.available<0%,memory.available<1Gi").unwrap();
-        assert!(!some.is_crossed("nodefs.available", 0, 100));
-        assert!(!some.is_crossed("nodefs.inodesFree", 0, 100), "whoever names some has no other");
-        assert!(some.is_crossed("memory.available", 1 << 29, 1 << 40));
-        assert_eq!(some.reserved().count(), 2);
-        assert!(!all.is_crossed("pid.available", 0, 100), "upstream's defaults have none");
-        assert!(Thresholds::parse("pid.available<10%").unwrap().is_crossed("pid.available", 9, 100));
-        for bad in ["nodefs.available", "nodefs<1", "memory.available<x", "nodefs.available<101%"] {
+    fn the_defaults_are_upstreams() {
+        let defaults = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,\
+                        imagefs.available<15%,imagefs.inodesFree<5%";
+        assert_eq!(Thresholds::default(), Thresholds::parse(defaults).unwrap());
+        let reserved: Vec<_> = Thresholds::default().reserved().collect();
+        assert_eq!(reserved, [("memory".into(), "100Mi".into()), ("ephemeral-storage".into(), "10%".into())]);
+    }
+
+    #[test]
+    fn a_threshold_is_a_quantity_or_a_percentage() {
+        let thresholds = Thresholds::parse("pid.available<7.5%,memory.available<1Gi").unwrap();
+        assert!(thresholds.is_crossed("pid.available", 74, 1000) && !thresholds.is_crossed("pid.available", 75, 1000));
+        assert!(thresholds.is_crossed("memory.available", (1 << 30) - 1, 1 << 40));
+        assert!(!thresholds.is_crossed("nodefs.available", 0, 100), "one threshold replaces all defaults");
+        for bad in ["nodefs.available", "nodefs<1", "memory.available<x", "nodefs.available<101%", "pid.available<-1"] {
             assert!(Thresholds::parse(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn zero_and_a_hundred_percent_disable_a_threshold() {
+        let thresholds = Thresholds::parse("nodefs.available<0%,memory.available<100%").unwrap();
+        assert_eq!((thresholds.enabled().count(), thresholds.reserved().count()), (0, 0));
     }
 }

@@ -1,4 +1,4 @@
-//! Files and folders of cgroups.
+//! Reads and writes the cgroup filesystem.
 
 use crate::error::{Error, Result};
 use std::fs;
@@ -8,8 +8,8 @@ use std::path::Path;
 /// Where cgroups are mounted.
 pub(super) const MOUNT: &str = "/sys/fs/cgroup";
 
-/// Is /sys/fs/cgroup itself cgroup v2?
-pub(super) fn is_unified() -> bool {
+/// Whether the host uses cgroup v2.
+pub(crate) fn is_unified() -> bool {
     nix::sys::statfs::statfs(MOUNT).is_ok_and(|stat| stat.filesystem_type() == nix::sys::statfs::CGROUP2_SUPER_MAGIC)
 }
 
@@ -21,7 +21,7 @@ pub(super) fn read(path: &Path) -> String {
     fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()
 }
 
-/// Writes a setting unless it is so already; controllers that are not there are no error.
+/// Writes a setting unless it has that value already. The file of a missing controller is skipped.
 pub(super) fn set(path: &Path, value: &str) -> Result<()> {
     if !path.exists() || read(path) == value {
         return Ok(());
@@ -29,7 +29,12 @@ pub(super) fn set(path: &Path, value: &str) -> Result<()> {
     fs::write(path, value).map_err(|error| Error::io("write", path, error))
 }
 
-/// Removes a cgroup and what is left below it.
+/// Writes a limit, or leaves the current one if there is none.
+pub(super) fn set_limit(path: &Path, limit: Option<i64>) -> Result<()> {
+    limit.map_or(Ok(()), |limit| set(path, &limit.to_string()))
+}
+
+/// Removes a cgroup and its descendants.
 pub(super) fn remove(path: &Path) -> Result<()> {
     for child in child_names(path) {
         remove(&path.join(child))?;

@@ -1,46 +1,51 @@
-//! The memory that all Pods together can have, where the machine is a container itself: /proc/meminfo tells of its host.
+//! The limits that a node inherits when it runs in a container or below a limited cgroup. /proc shows the host's.
 
 use super::files;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The least limit of the cgroup that those of Pods are made below, and of all above it as far as they are seen from here.
-/// Not of the kubelet's own, which may be another.
+/// cgroup v1 shows a missing limit as a number above this one.
+pub(super) const UNLIMITED: u64 = 1 << 62;
+
+/// The lowest memory limit of the cgroup `root` and its visible ancestors. The kubelet's own cgroup does not count.
 pub fn memory_limit(root: &str) -> Option<i64> {
     let mount = Path::new(files::MOUNT);
-    if files::is_unified() {
-        least(mount, root, "memory.max")
-    } else {
-        least(&mount.join("memory"), root, "memory.limit_in_bytes")
-    }
+    let (_, limit) = match files::is_unified() {
+        true => lowest(mount, Path::new(root), "memory.max"),
+        false => lowest(&mount.join("memory"), Path::new(root), "memory.limit_in_bytes"),
+    }?;
+    i64::try_from(limit).ok()
 }
 
-/// Of a limit that is not set v2 says `max`, and v1 a number that no machine reaches.
-fn least(tree: &Path, root: &str, file: &str) -> Option<i64> {
-    let cgroup = tree.join(root.trim_matches('/'));
-    let here = cgroup.ancestors().take_while(|folder| folder.starts_with(tree));
-    here.filter_map(|folder| files::read(&folder.join(file)).parse().ok()).min()
+/// The cgroup among `path` and its ancestors that has the lowest limit in `file`, and that limit.
+pub(super) fn lowest(tree: &Path, path: &Path, file: &str) -> Option<(PathBuf, u64)> {
+    let limits = path.strip_prefix("/").unwrap_or(path).ancestors().filter_map(|cgroup| {
+        let limit = files::read(&tree.join(cgroup).join(file)).parse().ok().filter(|limit| *limit < UNLIMITED)?;
+        Some((Path::new("/").join(cgroup), limit))
+    });
+    limits.min_by_key(|(_, limit)| *limit)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::least;
+    use super::*;
     use std::fs;
 
     #[test]
     fn a_container_has_no_more_than_its_cgroup() {
-        let folder = tempfile::tempdir().unwrap();
-        let tree = folder.path().join("tree");
+        let directory = tempfile::tempdir().unwrap();
+        let tree = directory.path().join("tree");
         fs::create_dir_all(tree.join("trireme/kubepods")).unwrap();
         let set = |cgroup: &str, limit: &str| fs::write(tree.join(cgroup).join("memory.max"), limit).unwrap();
-        assert_eq!(least(&tree, "/trireme", "memory.max"), None, "the real root has no such file");
+        let limit = |root: &str| lowest(&tree, Path::new(root), "memory.max");
+        assert_eq!(limit("/trireme"), None, "a machine's root cgroup has no such file");
         set("", "4294967296\n");
         set("trireme", "max\n");
         set("trireme/kubepods", "1048576\n");
-        fs::write(folder.path().join("memory.max"), "1\n").unwrap();
-        assert_eq!(least(&tree, "/trireme", "memory.max"), Some(4 << 30));
-        assert_eq!(least(&tree, "/not/made/yet", "memory.max"), Some(4 << 30));
+        fs::write(directory.path().join("memory.max"), "1\n").unwrap();
+        assert_eq!(limit("/trireme"), Some(("/".into(), 4 << 30)));
+        assert_eq!(limit("/not/created/yet"), Some(("/".into(), 4 << 30)));
         set("trireme", "2147483648\n");
-        assert_eq!(least(&tree, "/trireme", "memory.max"), Some(2 << 30));
-        assert_eq!(least(&tree, "/", "memory.max"), Some(4 << 30));
+        assert_eq!(limit("/trireme"), Some(("/trireme".into(), 2 << 30)));
+        assert_eq!(limit("/"), Some(("/".into(), 4 << 30)));
     }
 }

@@ -1,17 +1,22 @@
-//! The cgroups of Pods: `<root>/kubepods/<class>/pod<uid>`, on cgroup v1 and v2.
+//! The cgroups of Pods: `<root>/kubepods/<class>/pod<uid>`, on cgroup v1 and v2, as directories or as systemd slices.
 //!
-//! The kubelet makes the cgroup of each Pod with the Pod's limits, and the runtime makes those of containers below it.
-//! With the systemd driver the runtime makes the slices too.
+//! The kubelet creates the cgroup of each Pod with the Pod's limits, and the runtime creates those of its containers
+//! below it. Everything here blocks.
 
+mod driver;
 mod files;
 mod limit;
+mod systemd;
 mod usage;
 mod v1;
 mod v2;
 
+pub use driver::{Driver, driver};
+pub(crate) use files::is_unified;
 pub use limit::memory_limit;
 pub(crate) use usage::{Cpu, Memory, Reader, Usage};
 
+use crate::config::CgroupPolicy;
 use crate::error::{Error, Result};
 use crate::host::Allocatable;
 use crate::pod::qos::{self, Class};
@@ -20,35 +25,30 @@ use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use trireme_proto::runtime::v1 as pb;
 
-/// Who makes cgroups.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Driver {
-    /// Files in /sys/fs/cgroup.
-    Cgroupfs,
-    /// Units of systemd.
-    Systemd,
+/// The settings of one cgroup. A limit that is `None` is left as it is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Limits {
+    shares: i64,
+    quota: Option<i64>,
+    memory: Option<i64>,
+    pids: Option<i64>,
 }
 
-impl Driver {
-    /// Where the cgroup with this cgroupfs path is in the hierarchy. systemd turns `/a/b` into `/a.slice/a-b.slice`.
-    fn actual_path(self, path: &Path) -> PathBuf {
-        if self == Self::Cgroupfs {
-            return path.to_owned();
-        }
-        let (mut actual, mut names) = (PathBuf::from("/"), Vec::new());
-        for name in path.strip_prefix("/").unwrap_or(path) {
-            names.push(name.to_string_lossy().replace('-', "_"));
-            actual.push(format!("{}.slice", names.join("-")));
-        }
-        actual
+impl Limits {
+    fn of_cpu_request(milli_cpu: i64) -> Self {
+        Self { shares: resources::shares(milli_cpu), ..Self::default() }
     }
 }
 
-/// A hierarchy: one folder tree (v2), or one for each controller (v1).
+/// A way to manage cgroups. Paths start at the root of the hierarchy.
 trait Hierarchy: Send + Sync {
-    fn make(&self, path: &Path, limits: &PodLimits) -> Result<()>;
+    /// Creates the cgroup and its parents, unless they exist.
+    fn create(&self, path: &Path) -> Result<()>;
+    fn apply(&self, path: &Path, limits: &Limits) -> Result<()>;
     fn remove(&self, path: &Path) -> Result<()>;
+    fn exists(&self, path: &Path) -> bool;
     fn children(&self, path: &Path) -> Vec<String>;
 }
 
@@ -57,27 +57,61 @@ pub struct Cgroups {
     root: PathBuf,
     driver: Driver,
     hierarchy: Box<dyn Hierarchy>,
+    unified: bool,
+    /// The kernel accounts for swap, so containers can be kept from using it.
+    can_limit_swap: bool,
+    policy: CgroupPolicy,
 }
 
 impl Cgroups {
-    /// Looks what there is, and makes the upper levels. `root` is `--cgroup-root`.
+    /// Creates the cgroups of the QoS classes below `root` (`--cgroup-root`), and limits them to `allocatable`.
     pub fn new(root: &str, driver: Driver, allocatable: Allocatable) -> Result<Self> {
-        let unified = files::is_unified();
-        let hierarchy: Box<dyn Hierarchy> = if unified { Box::new(v2::Unified) } else { Box::new(v1::Split::find()?) };
-        let root = Path::new("/").join(root.trim_matches('/'));
-        let cgroups = Self { root, driver, hierarchy };
-        if driver == Driver::Cgroupfs {
-            let all = PodLimits {
-                shares: resources::shares(allocatable.milli_cpu),
-                quota: None,
-                memory: Some(allocatable.memory).filter(|bytes| *bytes > 0),
-            };
-            let lowest = PodLimits { shares: 2, ..PodLimits::default() };
-            cgroups.hierarchy.make(&cgroups.pods(), &all)?;
-            cgroups.hierarchy.make(&cgroups.class(Class::Burstable), &lowest)?;
-            cgroups.hierarchy.make(&cgroups.class(Class::BestEffort), &lowest)?;
-        }
+        let cgroups = Self::with_policy(root, driver, CgroupPolicy::default())?;
+        cgroups.limit_all_pods(allocatable.milli_cpu, allocatable.memory, None)?;
         Ok(cgroups)
+    }
+
+    /// Creates the cgroups of the QoS classes, without limits.
+    pub(crate) fn with_policy(root: &str, driver: Driver, policy: CgroupPolicy) -> Result<Self> {
+        let unified = files::is_unified();
+        if !unified && policy.single_process_oom_kill == Some(false) {
+            return Err(Error::Config("singleProcessOOMKill must not be explicitly set to false on cgroup v1".into()));
+        }
+        let mut hierarchy: Box<dyn Hierarchy> =
+            if unified { Box::new(v2::Unified) } else { Box::new(v1::Split::find()?) };
+        if driver == Driver::Systemd {
+            hierarchy = Box::new(systemd::Slices::new(hierarchy, unified)?);
+        }
+        let root = Path::new("/").join(root.trim_matches('/'));
+        let mut cgroups = Self { root, driver, hierarchy, unified, can_limit_swap: false, policy };
+        cgroups.hierarchy.create(&driver.actual_path(&cgroups.pods()))?;
+        for class in [Class::Burstable, Class::BestEffort] {
+            cgroups.ensure(&cgroups.class(class), &Limits::of_cpu_request(0))?;
+        }
+        cgroups.can_limit_swap = cgroups.reader().accounts_for_swap();
+        Ok(cgroups)
+    }
+
+    /// Limits all Pods together to the node's capacity less what is reserved. Eviction thresholds are not subtracted,
+    /// so that the kubelet evicts before the kernel kills.
+    pub(crate) fn enforce_allocatable(&self, milli_cpu: i64, memory: i64, pids: Option<i64>) -> Result<()> {
+        let reserved = |name| self.policy.reserved.get(name).filter(|_| self.policy.enforce_allocatable);
+        self.limit_all_pods(
+            milli_cpu - reserved("cpu").map_or(0, |cpu| cpu.milli_value()),
+            memory - reserved("memory").map_or(0, |bytes| bytes.value()),
+            pids.map(|pids| pids - reserved("pid").map_or(0, |pids| pids.value())),
+        )
+    }
+
+    fn limit_all_pods(&self, milli_cpu: i64, memory: i64, pids: Option<i64>) -> Result<()> {
+        let (memory, pids) = (Some(memory).filter(|bytes| *bytes > 0), pids.filter(|pids| *pids > 0));
+        self.ensure(&self.pods(), &Limits { memory, pids, ..Limits::of_cpu_request(milli_cpu) })
+    }
+
+    fn ensure(&self, path: &Path, limits: &Limits) -> Result<()> {
+        let path = self.driver.actual_path(path);
+        self.hierarchy.create(&path)?;
+        self.hierarchy.apply(&path, limits)
     }
 
     fn pods(&self) -> PathBuf {
@@ -92,13 +126,13 @@ impl Cgroups {
         }
     }
 
-    fn path(&self, class: Class, uid: &str) -> PathBuf {
-        self.class(class).join(format!("pod{uid}"))
+    fn path(&self, pod: &Pod) -> PathBuf {
+        self.class(qos::class(pod)).join(format!("pod{}", view::uid(pod)))
     }
 
-    /// What the runtime is told.
+    /// The `cgroup_parent` of the Pod's sandbox.
     pub fn parent_of(&self, pod: &Pod) -> String {
-        let path = self.driver.actual_path(&self.path(qos::class(pod), view::uid(pod)));
+        let path = self.driver.actual_path(&self.path(pod));
         let parent = match self.driver {
             Driver::Cgroupfs => path.as_os_str(),
             Driver::Systemd => path.file_name().unwrap_or_default(),
@@ -108,68 +142,61 @@ impl Cgroups {
 
     /// A reader of these cgroups' usage.
     pub(crate) fn reader(&self) -> Reader {
-        Reader { mount: files::MOUNT.into(), unified: files::is_unified(), driver: self.driver, pods: self.pods() }
+        Reader { mount: files::MOUNT.into(), unified: self.unified, driver: self.driver, pods: self.pods() }
     }
 
-    /// Makes the cgroup of a Pod, or sets its limits anew.
+    /// Creates the cgroup of a Pod, or updates its limits.
     pub fn make(&self, pod: &Pod) -> Result<()> {
         self.set_limits(pod, &resources::pod_limits(pod))
     }
 
     /// Like [`Self::make`], with other limits than those of the spec. A limit that is `None` is left as it is.
     pub(crate) fn set_limits(&self, pod: &Pod, limits: &PodLimits) -> Result<()> {
-        if self.driver == Driver::Systemd {
-            return Ok(());
-        }
-        self.hierarchy.make(&self.path(qos::class(pod), view::uid(pod)), limits)
+        let PodLimits { shares, quota, memory } = *limits;
+        self.ensure(&self.path(pod), &Limits { shares, quota, memory, pids: self.policy.pod_pids_limit })
     }
 
-    /// Removes the cgroup of a Pod that was stopped.
+    /// Adds the settings that depend on the node to a container's resources: no swap, and on cgroup v2 an OOM kill
+    /// that takes all of the container's processes.
+    pub(crate) fn complete(&self, resources: &mut pb::LinuxContainerResources) {
+        if self.unified && self.policy.single_process_oom_kill != Some(true) {
+            resources.unified.insert("memory.oom.group".into(), "1".into());
+        }
+        if self.can_limit_swap && self.unified {
+            resources.unified.insert("memory.swap.max".into(), "0".into());
+        } else if self.can_limit_swap {
+            // cgroup v1 limits the sum of memory and swap.
+            resources.memory_swap_limit_in_bytes = resources.memory_limit_in_bytes;
+        }
+    }
+
+    /// Removes the cgroup of a Pod that has stopped.
     pub fn remove(&self, pod: &Pod) -> Result<()> {
-        if self.driver == Driver::Systemd {
-            return Ok(());
-        }
-        self.hierarchy.remove(&self.path(qos::class(pod), view::uid(pod)))
+        self.hierarchy.remove(&self.driver.actual_path(&self.path(pod)))
     }
 
-    /// Gives the burstable Pods together the weight of all their requests.
+    /// Sets the CPU weight of the Burstable class to the sum of its Pods' requests.
     pub fn weigh_burstable(&self, milli_cpu: i64) -> Result<()> {
-        if self.driver == Driver::Systemd {
-            return Ok(());
-        }
-        let limits = PodLimits { shares: resources::shares(milli_cpu), ..PodLimits::default() };
-        self.hierarchy.make(&self.class(Class::Burstable), &limits)
+        self.ensure(&self.class(Class::Burstable), &Limits::of_cpu_request(milli_cpu))
     }
 
-    /// Cgroups of Pods that nobody knows, by the uid of the Pod; for [`Cgroups::remove_at`].
+    /// The cgroups of unknown Pods, by UID, for [`Cgroups::remove_at`].
     pub fn orphans(&self, is_known: impl Fn(&str) -> bool) -> BTreeMap<String, Vec<PathBuf>> {
         let mut orphans: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
-        if self.driver == Driver::Systemd {
-            return orphans;
-        }
         for class in [Class::Guaranteed, Class::Burstable, Class::BestEffort] {
-            let dir = self.class(class);
-            for child in self.hierarchy.children(&dir) {
-                if let Some(uid) = child.strip_prefix("pod").filter(|uid| !is_known(uid)) {
-                    orphans.entry(uid.to_owned()).or_default().push(dir.join(&child));
+            let parent = self.driver.actual_path(&self.class(class));
+            for child in self.hierarchy.children(&parent) {
+                if let Some(uid) = self.driver.pod_uid(&child).filter(|uid| !is_known(uid)) {
+                    orphans.entry(uid).or_default().push(parent.join(&child));
                 }
             }
         }
         orphans
     }
 
-    /// Removes a cgroup that was found so.
+    /// Removes one of the [`Cgroups::orphans`].
     pub fn remove_at(&self, path: &Path) -> Result<()> {
         self.hierarchy.remove(path)
-    }
-}
-
-/// The driver by its name.
-pub fn driver(name: &str) -> Result<Driver> {
-    match name {
-        "cgroupfs" => Ok(Driver::Cgroupfs),
-        "systemd" => Ok(Driver::Systemd),
-        other => Err(Error::Config(format!("--cgroup-driver={other}: must be \"cgroupfs\" or \"systemd\""))),
     }
 }
 

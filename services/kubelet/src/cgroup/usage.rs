@@ -2,13 +2,11 @@
 //!
 //! The files are the same whichever runtime made the cgroups, and older runtimes report only a part of them over CRI.
 
+use super::limit::{self, UNLIMITED};
 use super::{Driver, files};
 use k8s_openapi::jiff::Timestamp;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-
-/// Limits from here on mean "unlimited" in cgroup v1.
-const UNLIMITED: u64 = 1 << 62;
 
 /// One reading of a cgroup.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -70,8 +68,30 @@ pub(crate) struct Reader {
 
 impl Reader {
     /// The root of the visible hierarchy: the machine, or the container that the node runs in.
+    ///
+    /// If a cgroup above the Pods limits memory, that limit is the node's capacity, so its usage is the node's usage.
     pub(crate) fn node(&self) -> Option<Usage> {
-        self.read(Path::new("/"))
+        let mut usage = self.read(Path::new("/"))?;
+        let file = if self.unified { "memory.max" } else { "memory.limit_in_bytes" };
+        if let Some((cgroup, _)) = self.inherited_limit("memory", file) {
+            usage.memory = self.read(&cgroup)?.memory;
+        }
+        Some(usage)
+    }
+
+    /// The node's number of tasks and their limit, as far as cgroups have them. A machine's root cgroup has neither.
+    pub(crate) fn node_pids(&self) -> (Option<u64>, Option<u64>) {
+        let (cgroup, limit) = self.inherited_limit("pids", "pids.max").unzip();
+        (self.number("pids", cgroup.as_deref().unwrap_or(Path::new("/")), "pids.current"), limit)
+    }
+
+    fn inherited_limit(&self, controller: &str, file: &str) -> Option<(PathBuf, u64)> {
+        limit::lowest(&self.dir(controller, Path::new("/")), &self.driver.actual_path(self.pods.parent()?), file)
+    }
+
+    pub(super) fn accounts_for_swap(&self) -> bool {
+        let file = if self.unified { "memory.swap.max" } else { "memory.memsw.limit_in_bytes" };
+        self.dir("memory", &self.driver.actual_path(&self.pods)).join(file).exists()
     }
 
     /// All Pods together.
@@ -280,6 +300,22 @@ mod tests {
         };
         assert_eq!((cpu.total, cpu.quota), (7000, Some(quota)));
         assert_eq!((memory.working_set, memory.rss, memory.limit), (0, Some(600), Some(4096)));
+    }
+
+    #[test]
+    fn a_node_is_measured_in_the_cgroup_that_limits_it() {
+        let root = [("memory.current", "900\n"), ("pids.current", "80\n"), ("pids.max", "max\n")];
+        let limited = [
+            ("node/memory.current", "300\n"),
+            ("node/memory.max", "400\n"),
+            ("node/pids.current", "7\n"),
+            ("node/pids.max", "10\n"),
+        ];
+        let (_dir, mut reader) = tree(true, Driver::Cgroupfs, &[&root[..], &limited[..]].concat());
+        let measure = |reader: &Reader| (reader.node().unwrap().memory.unwrap().working_set, reader.node_pids());
+        assert_eq!(measure(&reader), (900, (Some(80), None)));
+        reader.pods = "/node/kubepods".into();
+        assert_eq!(measure(&reader), (300, (Some(7), Some(10))));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! cgroup v1: a tree for each controller.
 
-use super::{Hierarchy, files};
+use super::{Hierarchy, Limits, files};
 use crate::error::{Error, Result};
-use crate::pod::resources::{CPU_PERIOD, PodLimits};
+use crate::pod::resources::CPU_PERIOD;
 use std::path::{Path, PathBuf};
 
 /// The mounts of the controllers.
@@ -83,13 +83,20 @@ fn fill_cpuset(mount: &Path, path: &Path) -> Result<()> {
 }
 
 impl Hierarchy for Split {
-    fn make(&self, path: &Path, limits: &PodLimits) -> Result<()> {
+    fn create(&self, path: &Path) -> Result<()> {
         for mount in &self.mounts {
             let dir = mount.path(path);
             files::make_dir(&dir)?;
             if mount.has("cpuset") {
                 fill_cpuset(&mount.at, &dir)?;
             }
+        }
+        Ok(())
+    }
+
+    fn apply(&self, path: &Path, limits: &Limits) -> Result<()> {
+        for mount in &self.mounts {
+            let dir = mount.path(path);
             if mount.has("cpu") {
                 files::set(&dir.join("cpu.shares"), &limits.shares.to_string())?;
                 if let Some(quota) = limits.quota {
@@ -97,10 +104,11 @@ impl Hierarchy for Split {
                     files::set(&dir.join("cpu.cfs_quota_us"), &quota.to_string())?;
                 }
             }
-            if mount.has("memory")
-                && let Some(bytes) = limits.memory
-            {
-                files::set(&dir.join("memory.limit_in_bytes"), &bytes.to_string())?;
+            if mount.has("memory") {
+                files::set_limit(&dir.join("memory.limit_in_bytes"), limits.memory)?;
+            }
+            if mount.has("pids") {
+                files::set_limit(&dir.join("pids.max"), limits.pids)?;
             }
         }
         Ok(())
@@ -109,6 +117,11 @@ impl Hierarchy for Split {
     fn remove(&self, path: &Path) -> Result<()> {
         let removed: Vec<Result<()>> = self.mounts.iter().map(|mount| files::remove(&mount.path(path))).collect();
         removed.into_iter().collect()
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        let mut required = self.mounts.iter().filter(|mount| mount.has("cpu") || mount.has("memory"));
+        required.all(|mount| mount.path(path).is_dir())
     }
 
     fn children(&self, path: &Path) -> Vec<String> {

@@ -1,8 +1,8 @@
-//! cgroup v2: one tree.
+//! cgroup v2: one tree for all controllers.
 
-use super::{Hierarchy, files};
+use super::{Hierarchy, Limits, files};
 use crate::error::Result;
-use crate::pod::resources::{CPU_PERIOD, PodLimits};
+use crate::pod::resources::CPU_PERIOD;
 use std::path::{Path, PathBuf};
 
 /// The unified hierarchy.
@@ -12,48 +12,54 @@ fn full(path: &Path) -> PathBuf {
     Path::new(files::MOUNT).join(path.strip_prefix("/").unwrap_or(path))
 }
 
-/// v1's shares as v2's weight, as the OCI runtimes count.
-fn weight(shares: i64) -> i64 {
+/// Converts v1's CPU shares to v2's weight, as upstream's kubelet does.
+pub(super) fn weight(shares: i64) -> i64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9_999 / 262_142
 }
 
-/// What a cgroup's children may use must be said in the cgroup itself. Asked again each time: it may have been busy.
+/// Enables the controllers for a cgroup's children. It is tried each time, since the cgroup may have been busy before.
 fn delegate(dir: &Path) {
-    let (has, hands_down) = (files::read(&dir.join("cgroup.controllers")), dir.join("cgroup.subtree_control"));
-    let given = files::read(&hands_down);
+    let (available, control) = (files::read(&dir.join("cgroup.controllers")), dir.join("cgroup.subtree_control"));
+    let enabled = files::read(&control);
     let is_in = |list: &str, controller: &str| list.split_whitespace().any(|one| one == controller);
     for controller in ["cpu", "cpuset", "memory", "pids", "io", "hugetlb"] {
-        if !is_in(&has, controller) || is_in(&given, controller) {
+        if !is_in(&available, controller) || is_in(&enabled, controller) {
             continue;
         }
-        if let Err(error) = std::fs::write(&hands_down, format!("+{controller}")) {
-            tracing::warn!(controller, path = %dir.display(), %error, "what is below a cgroup is not limited");
+        if let Err(error) = std::fs::write(&control, format!("+{controller}")) {
+            tracing::warn!(controller, path = %dir.display(), %error, "failed to enable a cgroup controller");
         }
     }
 }
 
 impl Hierarchy for Unified {
-    fn make(&self, path: &Path, limits: &PodLimits) -> Result<()> {
+    fn create(&self, path: &Path) -> Result<()> {
         let mut dir = PathBuf::from(files::MOUNT);
         for part in path.strip_prefix("/").unwrap_or(path).components() {
-            let below = dir.join(part);
             delegate(&dir);
-            files::make_dir(&below)?;
-            dir = below;
+            dir.push(part);
+            files::make_dir(&dir)?;
         }
         delegate(&dir);
+        Ok(())
+    }
+
+    fn apply(&self, path: &Path, limits: &Limits) -> Result<()> {
+        let dir = full(path);
         files::set(&dir.join("cpu.weight"), &weight(limits.shares).to_string())?;
         if let Some(quota) = limits.quota {
             files::set(&dir.join("cpu.max"), &format!("{quota} {CPU_PERIOD}"))?;
         }
-        if let Some(bytes) = limits.memory {
-            files::set(&dir.join("memory.max"), &bytes.to_string())?;
-        }
-        Ok(())
+        files::set_limit(&dir.join("memory.max"), limits.memory)?;
+        files::set_limit(&dir.join("pids.max"), limits.pids)
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
         files::remove(&full(path))
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        full(path).is_dir()
     }
 
     fn children(&self, path: &Path) -> Vec<String> {

@@ -59,7 +59,7 @@ volumeStatsAggPeriod: 0s
 "#;
 
 #[test]
-fn kubeadms_flags_and_file_are_taken() {
+fn kubeadms_flags_and_file_are_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config.yaml");
     std::fs::write(&path, FILE).unwrap();
@@ -77,5 +77,6 @@ fn kubeadms_flags_and_file_are_taken() {
     assert_eq!(config.bootstrap_kubeconfig.as_deref(), Some(Path::new("/etc/kubernetes/bootstrap-kubelet.conf")));
     assert_eq!(config.client_ca.as_deref(), Some(Path::new("/etc/kubernetes/pki/ca.crt")));
     assert_eq!(config.manifests.as_deref(), Some(Path::new("/etc/kubernetes/manifests")));
+    assert_eq!(config.warnings, ["rotateCertificates has no effect: the client certificate is not renewed"]);
     assert_eq!((config.cluster_dns, config.taints.len()), (vec!["10.96.0.10".to_owned()], 1));
 }

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{NodeSwapStatus, NodeSystemInfo};
 /// The version that this kubelet is compatible with.
 const VERSION: &str = "v1.37.2";
 
-/// Reads it all.
+/// Reads the versions and IDs from the machine.
 pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
     let line = |file: &str| std::fs::read_to_string(file).map(|text| text.trim().to_owned()).unwrap_or_default();
     let first = |files: &[&str]| files.iter().map(|file| line(file)).find(|text| !text.is_empty()).unwrap_or_default();
@@ -27,7 +27,7 @@ pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
         },
         machine_id,
         running_in_user_namespace: None,
-        // A capacity of zero is invalid: a node without swap says nothing of it.
+        // A capacity of zero is invalid: a node without swap omits the field.
         swap: swap.filter(|capacity| *capacity > 0).map(|capacity| NodeSwapStatus { capacity: Some(capacity) }),
     }
 }

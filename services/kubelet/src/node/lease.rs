@@ -1,4 +1,4 @@
-//! The node's Lease: the sign that it lives.
+//! The node's Lease, which is its heartbeat.
 
 use crate::api::Nodes;
 use crate::error::{Error, Result};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use trireme_client::context::untraced;
 
-/// Renews the Lease four times within its duration, for ever. Losing it is no reason to stop: Pods go on running.
+/// Renews the Lease four times within its duration, until cancelled. Pods keep running if that fails.
 pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
     let period = Duration::from_secs(seconds.unsigned_abs().into()) / 4;
     let mut ticks = tokio::time::interval(period);
@@ -18,7 +18,7 @@ pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
     loop {
         ticks.tick().await;
         let mut pause = Duration::from_millis(100);
-        // Within a period there is time for more than one try.
+        // A period has time for several attempts.
         let deadline = tokio::time::Instant::now() + period;
         loop {
             let renewed = untraced(renew(&*nodes, &node, seconds, last.take())).await;
@@ -27,7 +27,7 @@ pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
                     last = Some(lease);
                     break;
                 }
-                Err(error) => tracing::info!(%error, "the node's lease was not renewed"),
+                Err(error) => tracing::info!(%error, "failed to renew the node's Lease"),
             }
             if tokio::time::Instant::now() + pause > deadline {
                 break;
@@ -73,7 +73,7 @@ async fn renew(nodes: &dyn Nodes, node: &str, seconds: i32, last: Option<Lease>)
     }
 }
 
-/// With its Node the Lease is to go.
+/// Makes the Node the Lease's owner, so that they are deleted together.
 async fn owner(nodes: &dyn Nodes, node: &str) -> Option<Vec<OwnerReference>> {
     let object = nodes.get(node).await.ok()?;
     Some(vec![OwnerReference {

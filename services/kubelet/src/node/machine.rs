@@ -1,17 +1,19 @@
-//! What the machine has.
+//! Measures the machine's capacity and finds its addresses.
 
-use crate::cgroup::memory_limit;
+use crate::cgroup::{Driver, memory_limit};
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::host::{Allocatable, Machine};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
+use std::path::Path;
 use trireme_machinery::quantity::Quantity;
 
-/// Looks at the machine.
+/// Measures the machine, and subtracts the reserved resources.
 pub fn discover(config: &Config) -> Result<Machine> {
     let total = meminfo("MemTotal")?;
-    let memory = memory_limit(&config.cgroup_root).map_or(total, |limit| limit.min(total));
+    let cgroup_root = config.cgroup_driver.unwrap_or(Driver::Cgroupfs).actual_path(Path::new(&config.cgroup_root));
+    let memory = memory_limit(&cgroup_root.to_string_lossy()).map_or(total, |limit| limit.min(total));
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let milli_cpu = i64::try_from(cpus).unwrap_or(1) * 1000;
     let storage = nix::sys::statvfs::statvfs(&config.root_dir)
@@ -33,7 +35,9 @@ pub fn discover(config: &Config) -> Result<Machine> {
         milli_cpu: left("cpu", milli_cpu),
         memory: left("memory", memory),
         storage: left("ephemeral-storage", storage),
-        pods: config.max_pods,
+        pods: config
+            .pods_per_core
+            .map_or(config.max_pods, |pods| config.max_pods.min(pods.saturating_mul(milli_cpu / 1000))),
     };
     Ok(Machine { ips: addresses(config)?, milli_cpu, memory, storage, allocatable })
 }
@@ -60,10 +64,10 @@ pub(crate) fn meminfo(name: &str) -> Result<i64> {
         .ok_or_else(|| Error::Config(format!("{file} has no {name}")))
 }
 
-/// The address others reach this node at: as it was said, else that of the way out, else the first that is not loopback.
+/// The node's addresses: `--node-ip`, else that of the default route, else the first that is not loopback.
 fn addresses(config: &Config) -> Result<Vec<String>> {
-    if let Some(said) = &config.node_ip {
-        return said
+    if let Some(specified) = &config.node_ip {
+        return specified
             .split(',')
             .map(|text| match text.trim().parse::<IpAddr>() {
                 Ok(ip) => Ok(ip.to_string()),
@@ -71,11 +75,11 @@ fn addresses(config: &Config) -> Result<Vec<String>> {
             })
             .collect();
     }
-    // Connecting a datagram socket sends nothing: it only asks which address would be used.
-    let way_out = UdpSocket::bind("0.0.0.0:0")
+    // Connecting a datagram socket sends nothing: it only selects the source address.
+    let default_source = UdpSocket::bind("0.0.0.0:0")
         .and_then(|socket| socket.connect("203.0.113.1:9").and_then(|()| socket.local_addr()))
         .map(|address| address.ip());
-    if let Ok(ip) = way_out
+    if let Ok(ip) = default_source
         && !ip.is_loopback()
         && !ip.is_unspecified()
     {
@@ -88,7 +92,7 @@ fn addresses(config: &Config) -> Result<Vec<String>> {
     match found {
         Some(ip) => Ok(vec![ip.to_string()]),
         None => {
-            tracing::warn!("the node has no address but loopback; name one with --node-ip");
+            tracing::warn!("the node has only a loopback address; set --node-ip");
             Ok(vec!["127.0.0.1".into()])
         }
     }
@@ -99,9 +103,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_of_what_it_is_a_share_of() {
+    fn a_percentage_needs_a_capacity() {
         assert_eq!(amount_of("10%", Some(200), false), Some(20));
-        assert_eq!(amount_of("10%", None, true), None, "a share of CPUs is none of the disk's bytes");
+        assert_eq!(amount_of("10%", None, true), None);
         assert_eq!(amount_of("1500m", None, true), Some(1500));
         assert_eq!(amount_of("1Ki", Some(5), false), Some(1024));
     }

@@ -1,14 +1,14 @@
-//! The node's own object: registered, renewed by a Lease, kept true.
+//! The Node object: its registration, its status and its Lease.
 
+mod capabilities;
 mod cloud;
 mod info;
 pub mod lease;
 mod machine;
-mod news;
-mod pressure;
 mod register;
 pub mod runtime;
 mod status;
+mod transitions;
 
 pub use machine::discover;
 pub use register::Registration;

@@ -1,15 +1,15 @@
-//! Registers the node and keeps its status true: looked at every few seconds, written when it changed or got old.
+//! Registers the Node and maintains its status, which is computed every few seconds and written when it changes.
 
-use super::pressure::{self, Pressures};
 use super::runtime::Condition;
 use super::status::{self, Inputs};
-use super::{cloud, news};
+use super::{cloud, transitions};
 use crate::api::{Events, Nodes};
 use crate::config::Config;
 use crate::cri::Cri;
 use crate::error::{Error, Result};
 use crate::host::Machine;
 use crate::pleg::LastLook;
+use crate::pressure::Pressure;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
@@ -20,12 +20,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use trireme_client::context::untraced;
 
-/// A status that did not change is written this often all the same.
-const REPORT: Duration = Duration::from_secs(300);
-
-/// The node's object and all that its status depends on.
+/// The task that maintains the Node, with the inputs of its status.
 pub struct Registration {
-    /// Flags.
+    /// The kubelet's configuration.
     pub config: Config,
     /// The machine.
     pub machine: Machine,
@@ -33,25 +30,26 @@ pub struct Registration {
     pub port: u16,
     /// The runtime.
     pub cri: Cri,
-    /// What the runtime says of itself.
+    /// The runtime's health.
     pub runtime: watch::Receiver<Condition>,
-    /// When it was last seen whole.
+    /// When the runtime's Pods were last listed.
     pub last_look: LastLook,
+    /// Published by the eviction manager.
+    pub pressure: watch::Receiver<Pressure>,
     /// The API.
     pub nodes: Arc<dyn Nodes>,
-    /// What people see.
+    /// Records events.
     pub events: Arc<dyn Events>,
 }
 
 impl Registration {
-    /// Registers, then keeps the status true for ever.
+    /// Registers the Node, then updates its status until cancelled.
     pub async fn run(mut self) {
         self.events.node(false, "Starting", "Starting kubelet.".to_owned());
         let mut last: Option<(NodeStatus, Instant)> = None;
-        let mut pressures = Pressures::default();
         let mut registered = false;
         let mut pause = Duration::from_millis(100);
-        // The first look at the runtime comes in a moment; a node that is registered before it is not Ready.
+        // Waiting briefly for the runtime's first status avoids registering as NotReady.
         let first = self.runtime.wait_for(|condition| condition.runtime.is_ok() && condition.network.is_ok());
         if tokio::time::timeout(Duration::from_millis(300), first).await.is_err() {
             tracing::info!("the runtime or its network is not ready yet");
@@ -61,29 +59,30 @@ impl Registration {
             let known = match untraced(self.known()).await {
                 Ok(known) => known,
                 Err(error) => {
-                    tracing::info!(%error, "the node's object was not read");
+                    tracing::info!(%error, "failed to get the Node");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(self.config.status_frequency);
                     continue;
                 }
             };
-            // Deleted: it is made again.
+            // A deleted Node is registered again.
             registered &= known.is_some();
             let known = known.unwrap_or_default();
             let previous = known.conditions.unwrap_or_default();
-            let seen = pressure::look(&self.config.root_dir, &self.config.thresholds);
+            let pressure = *self.pressure.borrow_and_update();
             let mut status = status::generate(Inputs {
                 config: &self.config,
                 machine: &self.machine,
                 port: self.port,
                 runtime: &condition,
                 identity: self.cri.identity(),
-                last_look: last_look.or_else(|| registered.then(Instant::now).filter(|_| condition.runtime.is_ok())),
-                images: status::images(&self.cri).await,
-                pressure: pressures.told(seen, self.config.pressure_period, Instant::now()),
+                last_relist: last_look.or_else(|| registered.then(Instant::now).filter(|_| condition.runtime.is_ok())),
+                images: status::images(&self.cri, self.config.status_max_images).await,
+                pressure,
                 previous: &previous,
                 now: Timestamp::now(),
             });
+            super::capabilities::declare(&mut status, &self.cri).await;
             if cloud::owns_addresses(&self.config, &known.addresses.unwrap_or_default()) {
                 status.addresses = None;
             }
@@ -97,12 +96,12 @@ impl Registration {
                     registered = true;
                     pause = Duration::from_millis(100);
                     if written {
-                        self.tell(&previous, &status);
+                        self.record_transitions(&previous, &status);
                         last = Some((status, Instant::now()));
                     }
                 }
                 Err(error) => {
-                    tracing::info!(%error, "the node's status was not written");
+                    tracing::info!(%error, "failed to update the Node's status");
                     registered &= !error.is_not_found();
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(self.config.status_frequency);
@@ -111,6 +110,7 @@ impl Registration {
             }
             tokio::select! {
                 () = tokio::time::sleep(self.config.status_frequency) => {}
+                Ok(()) = self.pressure.changed() => {}
                 changed = self.runtime.changed() => {
                     if changed.is_err() { return }
                 }
@@ -127,15 +127,15 @@ impl Registration {
         }
     }
 
-    /// Events of what is news to the API server.
-    fn tell(&self, known: &[NodeCondition], status: &NodeStatus) {
-        for reason in news::between(known, status.conditions.as_deref().unwrap_or_default()) {
-            let what = format!("Node {} status is now: {reason}", self.config.node_name);
-            self.events.node(false, reason, what);
+    /// Records an event for each condition that has changed.
+    fn record_transitions(&self, known: &[NodeCondition], status: &NodeStatus) {
+        for reason in transitions::between(known, status.conditions.as_deref().unwrap_or_default()) {
+            let message = format!("Node {} status is now: {reason}", self.config.node_name);
+            self.events.node(false, reason, message);
         }
     }
 
-    /// Says whether it wrote.
+    /// Returns whether it wrote the status.
     async fn update(
         &self,
         status: &NodeStatus,
@@ -143,7 +143,7 @@ impl Registration {
         last: Option<&(NodeStatus, Instant)>,
     ) -> Result<bool> {
         if let Some((written, at)) = last
-            && at.elapsed() < REPORT
+            && at.elapsed() < self.config.status_report_period
             && without_heartbeats(written) == without_heartbeats(status)
             && status.conditions.iter().flatten().all(|ours| known.iter().any(|theirs| is_same(ours, theirs)))
         {
@@ -156,6 +156,10 @@ impl Registration {
     async fn register(&self, status: &NodeStatus) -> Result<()> {
         let name = &self.config.node_name;
         let node = self.object(status);
+        if !self.config.register_node {
+            // It fails, and is retried, until another client has created the Node.
+            return self.nodes.patch_status(name, patch(status)).await.map(drop);
+        }
         match self.nodes.create(&node).await {
             Ok(_) => {
                 tracing::info!(node = name, "registered");
@@ -166,7 +170,7 @@ impl Registration {
                     json!({"metadata": {"labels": node.metadata.labels, "annotations": node.metadata.annotations}});
                 self.nodes.patch(name, labels).await?;
                 self.nodes.patch_status(name, patch(status)).await?;
-                tracing::info!(node = name, "was registered before");
+                tracing::info!(node = name, "the Node is already registered");
                 Ok(())
             }
             Err(error) => Err(error),
@@ -216,10 +220,10 @@ impl Registration {
     }
 }
 
-/// Says the API server what we say?
+/// Whether two conditions differ only in their timestamps.
 fn is_same(ours: &NodeCondition, theirs: &NodeCondition) -> bool {
-    let words = |of: &NodeCondition| (of.type_.clone(), of.status.clone(), of.reason.clone(), of.message.clone());
-    words(ours) == words(theirs)
+    let fields = |of: &NodeCondition| (of.type_.clone(), of.status.clone(), of.reason.clone(), of.message.clone());
+    fields(ours) == fields(theirs)
 }
 
 fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
@@ -230,7 +234,7 @@ fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
     status
 }
 
-/// A strategic merge patch: conditions of others stay, addresses and images are ours alone.
+/// A strategic merge patch: it keeps other clients' conditions, and replaces addresses and images.
 fn patch(status: &NodeStatus) -> Value {
     let mut body = json!(status);
     if let Some(addresses) = body.get_mut("addresses").and_then(Value::as_array_mut) {

@@ -1,4 +1,4 @@
-//! Is the runtime well? Asked every few seconds, and often while the network is not up yet.
+//! Polls the runtime's health: every few seconds, and more often while it or its network is not ready.
 
 use crate::cri::Cri;
 use crate::host::{Features, Network};
@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use trireme_proto::runtime::v1 as pb;
 
-const WELL: Duration = Duration::from_secs(5);
-const NOT_WELL: Duration = Duration::from_millis(200);
+const HEALTHY_PERIOD: Duration = Duration::from_secs(5);
+const UNHEALTHY_PERIOD: Duration = Duration::from_millis(200);
 
-/// What the runtime says of itself.
+/// The health that the runtime reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
-    /// It answers and is ready.
+    /// It responds and is ready.
     pub runtime: Result<(), String>,
     /// Pods can get addresses.
     pub network: Network,
@@ -25,45 +25,53 @@ impl Default for Condition {
     }
 }
 
-/// The task that asks.
+/// Polls the runtime and publishes changes, until cancelled.
 pub async fn ask(
     cri: Cri,
-    told: watch::Sender<Condition>,
+    health: watch::Sender<Condition>,
     network: watch::Sender<Network>,
-    can: watch::Sender<Features>,
+    supported: watch::Sender<Features>,
 ) {
     loop {
         let condition = match cri.status().await {
-            Ok(answer) => {
-                publish(&can, features(&answer));
-                read(&answer.status.unwrap_or_default())
+            Ok(response) => {
+                publish(&supported, features(&response));
+                read(&response.status.unwrap_or_default())
             }
             Err(error) => {
                 let down = format!("container runtime is down: {error}");
                 Condition { runtime: Err(down.clone()), network: Err(down) }
             }
         };
-        let well = condition.runtime.is_ok() && condition.network.is_ok();
+        let is_healthy = condition.runtime.is_ok() && condition.network.is_ok();
         publish(&network, condition.network.clone());
-        publish(&told, condition);
-        tokio::time::sleep(if well { WELL } else { NOT_WELL }).await;
+        publish(&health, condition);
+        tokio::time::sleep(if is_healthy { HEALTHY_PERIOD } else { UNHEALTHY_PERIOD }).await;
     }
 }
 
-/// What the runtime says that it can do.
-pub fn features(answer: &pb::StatusResponse) -> Features {
-    let is_below = |handler: &&pb::RuntimeHandler| handler.features.is_some_and(|can| can.recursive_read_only_mounts);
+/// The features in a runtime's status.
+pub fn features(response: &pb::StatusResponse) -> Features {
+    let is_below =
+        |handler: &&pb::RuntimeHandler| handler.features.is_some_and(|features| features.recursive_read_only_mounts);
+    let has_userns = |handler: &&pb::RuntimeHandler| handler.features.is_some_and(|features| features.user_namespaces);
     Features {
-        groups_policy: answer.features.is_some_and(|can| can.supplemental_groups_policy),
-        read_only_below: answer.runtime_handlers.iter().filter(is_below).map(|handler| handler.name.clone()).collect(),
+        user_namespaces: response.runtime_handlers.iter().filter(has_userns).map(|one| one.name.clone()).collect(),
+        groups_policy: response.features.is_some_and(|features| features.supplemental_groups_policy),
+        read_only_below: response
+            .runtime_handlers
+            .iter()
+            .filter(is_below)
+            .map(|handler| handler.name.clone())
+            .collect(),
     }
 }
 
 fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
     sender.send_if_modified(|known| {
-        let news = *known != value;
+        let has_changed = *known != value;
         *known = value;
-        news
+        has_changed
     });
 }
 

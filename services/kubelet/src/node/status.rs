@@ -1,11 +1,11 @@
 //! The status of the node.
 
 use super::info;
-use super::pressure::Pressure;
 use super::runtime::Condition;
 use crate::config::Config;
 use crate::cri::{Cri, Identity};
 use crate::host::{Allocatable, Machine};
+use crate::pressure::Pressure;
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeStatus,
 };
@@ -15,34 +15,32 @@ use k8s_openapi::jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Images are not waited for any longer: that the runtime does not answer has to be told.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// So many images are listed, the largest first.
-const IMAGES: usize = 50;
-/// The runtime must have been seen whole within this time.
-const RELIST: Duration = Duration::from_secs(180);
+/// A runtime that hangs must not hold up the status that reports it.
+const IMAGES_TIMEOUT: Duration = Duration::from_secs(5);
+/// The node is not ready if the runtime's Pods have not been listed for this long.
+const RELIST_THRESHOLD: Duration = Duration::from_secs(180);
 
-/// What a status is made of.
+/// The inputs of a status.
 pub(super) struct Inputs<'a> {
     pub(super) config: &'a Config,
     pub(super) machine: &'a Machine,
     pub(super) port: u16,
     pub(super) runtime: &'a Condition,
     pub(super) identity: &'a Identity,
-    pub(super) last_look: Option<Instant>,
+    pub(super) last_relist: Option<Instant>,
     pub(super) images: Vec<ContainerImage>,
     pub(super) pressure: Pressure,
     pub(super) previous: &'a [NodeCondition],
     pub(super) now: Timestamp,
 }
 
-/// The images of the runtime, as the node lists them.
-pub(super) async fn images(cri: &Cri) -> Vec<ContainerImage> {
-    let Ok(Ok(mut images)) = tokio::time::timeout(PATIENCE, cri.list_images()).await else { return Vec::new() };
+/// The runtime's `max` largest images.
+pub(super) async fn images(cri: &Cri, max: usize) -> Vec<ContainerImage> {
+    let Ok(Ok(mut images)) = tokio::time::timeout(IMAGES_TIMEOUT, cri.list_images()).await else { return Vec::new() };
     images.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.id.cmp(&b.id)));
     images
         .into_iter()
-        .take(IMAGES)
+        .take(max)
         .map(|image| ContainerImage {
             names: Some(image.repo_digests.into_iter().chain(image.repo_tags).take(5).collect()),
             size_bytes: i64::try_from(image.size).ok(),
@@ -50,12 +48,17 @@ pub(super) async fn images(cri: &Cri) -> Vec<ContainerImage> {
         .collect()
 }
 
-/// Makes the status.
+/// Generates the status.
 pub(super) fn generate(inputs: Inputs<'_>) -> NodeStatus {
     let Machine { ips, milli_cpu, memory, storage, allocatable } = inputs.machine;
     let capacity = Allocatable { milli_cpu: *milli_cpu, memory: *memory, storage: *storage, pods: allocatable.pods };
     let internal = ips.iter().map(|ip| NodeAddress { address: ip.clone(), type_: "InternalIP".into() });
     let hostname = NodeAddress { address: inputs.config.node_name.clone(), type_: "Hostname".into() };
+    let resources = |amounts: &Allocatable| {
+        let mut resources = resources(amounts);
+        resources.retain(|name, _| name != "ephemeral-storage" || inputs.config.eviction.enforce_storage_limits);
+        resources
+    };
     NodeStatus {
         addresses: Some(internal.chain([hostname]).collect()),
         capacity: Some(resources(&capacity)),
@@ -87,8 +90,8 @@ fn resources(of: &Allocatable) -> BTreeMap<String, Quantity> {
 }
 
 fn conditions(inputs: &Inputs<'_>) -> Vec<NodeCondition> {
-    let pressure = |type_, bad: bool, (bad_reason, bad_words), (good_reason, good_words)| {
-        let (reason, message) = if bad { (bad_reason, bad_words) } else { (good_reason, good_words) };
+    let pressure = |type_, bad: bool, (bad_reason, bad_message), (good_reason, good_message)| {
+        let (reason, message) = if bad { (bad_reason, bad_message) } else { (good_reason, good_message) };
         condition(inputs, type_, bad, reason, message)
     };
     let Pressure { memory, disk, pids } = inputs.pressure;
@@ -116,19 +119,19 @@ fn conditions(inputs: &Inputs<'_>) -> Vec<NodeCondition> {
 }
 
 fn ready(inputs: &Inputs<'_>) -> NodeCondition {
-    let mut complaints: Vec<String> = Vec::new();
-    complaints.extend(inputs.runtime.runtime.clone().err());
-    complaints.extend(inputs.runtime.network.clone().err());
-    complaints.dedup();
-    match inputs.last_look {
-        None => complaints.push("PLEG is not healthy: pleg has yet to be successful".into()),
-        Some(at) if at.elapsed() > RELIST => complaints.push(format!(
+    let mut problems: Vec<String> = Vec::new();
+    problems.extend(inputs.runtime.runtime.clone().err());
+    problems.extend(inputs.runtime.network.clone().err());
+    problems.dedup();
+    match inputs.last_relist {
+        None => problems.push("PLEG is not healthy: pleg has yet to be successful".into()),
+        Some(at) if at.elapsed() > RELIST_THRESHOLD => problems.push(format!(
             "PLEG is not healthy: pleg was last seen active {} ago; threshold is 3m0s",
             crate::pod::backoff::go_duration(at.elapsed())
         )),
         Some(_) => {}
     }
-    match complaints.as_slice() {
+    match problems.as_slice() {
         [] => condition(inputs, "Ready", true, "KubeletReady", "kubelet is posting ready status"),
         [one] => condition(inputs, "Ready", false, "KubeletNotReady", one),
         many => condition(inputs, "Ready", false, "KubeletNotReady", &format!("[{}]", many.join(", "))),

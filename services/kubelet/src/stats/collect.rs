@@ -1,6 +1,6 @@
 //! Takes a snapshot: the runtime lists what runs, and cgroups, `/proc` and the disk supply the numbers.
 
-use super::model::{ContainerStats, Filesystem, NodeStats, PodStats, Snapshot};
+use super::model::{ContainerStats, Filesystem, NodeStats, Pids, PodStats, Snapshot};
 use super::{disk, procfs};
 use crate::blocking;
 use crate::cgroup::{Cpu, Memory, Reader, Usage};
@@ -10,9 +10,13 @@ use crate::volumes::VolumeManager;
 use futures::future::try_join_all;
 use k8s_openapi::jiff::Timestamp;
 use std::collections::{BTreeMap, HashMap};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use trireme_proto::runtime::v1 as pb;
+
+/// A runtime that hangs must not keep the eviction manager from seeing the node's memory.
+const IMAGE_FS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where measurements come from.
 pub(crate) struct Sources {
@@ -20,6 +24,8 @@ pub(crate) struct Sources {
     pub(crate) root_dir: PathBuf,
     pub(crate) pod_log_dir: PathBuf,
     pub(crate) memory_capacity: u64,
+    /// Measuring a volume walks all its files, so it is done in the background, this often.
+    pub(crate) volume_period: Duration,
     pub(crate) cri: Cri,
     pub(crate) cgroups: Reader,
     pub(crate) volumes: VolumeManager,
@@ -57,7 +63,7 @@ pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, known: Ident
     .await?;
     let lacks_cgroup = snapshot.pods.iter().flat_map(|pod| &pod.containers).any(|container| container.usage.is_none());
     if detail == Detail::Everything {
-        snapshot.node.image_fs = image_fs(&sources.cri).await;
+        add_image_fs(&sources, &mut snapshot.node).await;
     }
     if detail == Detail::Everything || lacks_cgroup {
         match sources.cri.list_container_stats().await {
@@ -66,6 +72,21 @@ pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, known: Ident
         }
     }
     Ok(snapshot)
+}
+
+/// Measures the node without its Pods, which is much cheaper.
+pub(super) async fn node(sources: Arc<Sources>) -> Result<NodeStats> {
+    let local = sources.clone();
+    let mut node = blocking::run(move || Ok(measure_node(&local, Detail::Everything))).await?;
+    add_image_fs(&sources, &mut node).await;
+    Ok(node)
+}
+
+/// The node's tasks: those of its container or limited cgroup if it has one, otherwise the machine's. It blocks.
+pub(crate) fn pids(cgroups: &Reader) -> Option<Pids> {
+    let (machine, (used, limit)) = (procfs::pids()?, cgroups.node_pids());
+    let limit = limit.map_or(machine.limit, |limit| limit.min(machine.limit));
+    Some(Pids { used: used.unwrap_or(machine.used), limit, ..machine })
 }
 
 /// One Pod for each name, the newest, since metrics identify Pods by name.
@@ -119,6 +140,7 @@ fn measure_node(sources: &Sources, detail: Detail) -> NodeStats {
     if detail == Detail::Everything {
         node.network = procfs::network(std::process::id());
         node.fs = disk::filesystem(&sources.root_dir);
+        node.pids = pids(&sources.cgroups);
     }
     node
 }
@@ -145,13 +167,21 @@ fn measure_pod(sources: &Sources, RunningPod { sandbox, mut containers }: Runnin
     PodStats { name, namespace, uid, start_time, usage, containers, network, volumes: Vec::new() }
 }
 
-async fn image_fs(cri: &Cri) -> Option<Filesystem> {
-    let info =
-        cri.image_fs_info().await.inspect_err(|error| tracing::info!(%error, "failed to get image stats")).ok()?;
-    let reported = info.image_filesystems.into_iter().next()?;
-    let mount_point = reported.fs_id.clone()?.mountpoint;
-    let whole = blocking::run(move || Ok(disk::filesystem(Path::new(&mount_point)))).await.ok()??;
-    Some(share_of(whole, &reported))
+async fn add_image_fs(sources: &Sources, node: &mut NodeStats) {
+    let Some(reported) = reported_image_fs(&sources.cri).await else { return };
+    let mount_point = PathBuf::from(reported.fs_id.clone().unwrap_or_default().mountpoint);
+    let root_dir = sources.root_dir.clone();
+    let measure = move || Ok((disk::filesystem(&mount_point), disk::is_same_filesystem(&mount_point, &root_dir)));
+    if let Ok((Some(whole), is_shared)) = blocking::run(measure).await {
+        node.image_fs = Some(share_of(whole, &reported));
+        node.has_dedicated_image_fs = !is_shared;
+    }
+}
+
+async fn reported_image_fs(cri: &Cri) -> Option<pb::FilesystemUsage> {
+    let response = tokio::time::timeout(IMAGE_FS_TIMEOUT, cri.image_fs_info()).await.ok()?;
+    let info = response.inspect_err(|error| tracing::debug!(%error, "failed to get image stats")).ok()?;
+    info.image_filesystems.into_iter().next()
 }
 
 /// Adds writable layers, and CPU and memory for containers without a cgroup on the node (those in a VM, for example).

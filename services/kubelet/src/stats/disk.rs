@@ -22,6 +22,11 @@ pub(super) fn filesystem(path: &Path) -> Option<Filesystem> {
     })
 }
 
+pub(super) fn is_same_filesystem(a: &Path, b: &Path) -> bool {
+    let device = |path| std::fs::metadata(path).ok().map(|meta| meta.dev());
+    device(a) == device(b)
+}
+
 /// The share that the tree at `path` takes, as `du -x` counts it.
 pub(super) fn tree(path: &Path) -> Option<Filesystem> {
     const BLOCK: u64 = 512;
@@ -47,7 +52,7 @@ pub(super) fn tree(path: &Path) -> Option<Filesystem> {
 /// As upstream: a persistent volume reports its filesystem, the Pod's own volumes their files, and hostPath nothing.
 pub(super) fn volume(name: &str, volume: &Mounted) -> Option<VolumeStats> {
     let (fs, is_ephemeral_storage) = match volume.kind {
-        Kind::HostPath => return None,
+        Kind::HostPath | Kind::Block => return None,
         Kind::Persistent => (filesystem(&volume.path)?, false),
         Kind::EmptyDir | Kind::Projected => {
             (tree(&volume.path)?, statfs(&volume.path).ok()?.filesystem_type() != TMPFS_MAGIC)

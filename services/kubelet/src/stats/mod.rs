@@ -16,7 +16,7 @@ pub(crate) mod resource;
 pub(crate) mod summary;
 pub(crate) mod volume_metrics;
 
-pub(crate) use collect::{Detail, Sources};
+pub(crate) use collect::{Detail, Sources, pids};
 pub(crate) use exposition::CONTENT_TYPE;
 pub use provider::StatsProvider;
 

@@ -24,6 +24,17 @@ pub(crate) struct NodeStats {
     /// The filesystem of `--root-dir`.
     pub(crate) fs: Option<Filesystem>,
     pub(crate) image_fs: Option<Filesystem>,
+    /// Images and writable layers are on another filesystem than `--root-dir`.
+    pub(crate) has_dedicated_image_fs: bool,
+    pub(crate) pids: Option<Pids>,
+}
+
+/// The node's processes and threads.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct Pids {
+    pub(crate) time: Timestamp,
+    pub(crate) used: u64,
+    pub(crate) limit: u64,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -93,6 +104,10 @@ pub(crate) struct Traffic {
 }
 
 impl Snapshot {
+    pub(crate) fn pod(&self, uid: &str) -> Option<&PodStats> {
+        self.pods.iter().find(|pod| pod.uid == uid)
+    }
+
     /// Every cgroup reading.
     pub(crate) fn usages_mut(&mut self) -> impl Iterator<Item = &mut Usage> {
         let pods = self

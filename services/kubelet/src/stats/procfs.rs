@@ -1,6 +1,6 @@
 //! Measurements from `/proc`. Everything here blocks.
 
-use super::model::{Interface, Network, Traffic};
+use super::model::{Interface, Network, Pids, Traffic};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::fs::read_to_string;
 
@@ -24,6 +24,15 @@ fn interface(line: &str) -> Option<Interface> {
         _ => None,
     };
     Some(Interface { name: name.to_owned(), receive: traffic(0)?, transmit: traffic(8)? })
+}
+
+/// The tasks of the whole machine.
+pub(super) fn pids() -> Option<Pids> {
+    let sysctl = |name| read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse::<u64>().ok();
+    let limit = ["pid_max", "threads-max"].into_iter().filter_map(sysctl).min()?;
+    let load = read_to_string("/proc/loadavg").ok()?;
+    let (_runnable, existing) = load.split(' ').nth(3)?.split_once('/')?;
+    Some(Pids { time: Timestamp::now(), used: existing.parse().ok()?, limit })
 }
 
 /// When process 1 started: the boot of a machine, or the start of the container that the node runs in.

@@ -2,7 +2,7 @@
 
 use super::collect::{self, Detail, Identities, Identity, Sources};
 use super::disk;
-use super::model::{Snapshot, VolumeStats};
+use super::model::{NodeStats, Snapshot, VolumeStats};
 use super::probes::ProbeMetrics;
 use super::rates::Rates;
 use crate::blocking;
@@ -14,37 +14,42 @@ use actix::{
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use trireme_service::actor::{self, ActorError, Address, Limits};
+use trireme_service::actor::{self, Address, Limits};
 
-/// Measuring a volume walks all its files, so it is done in the background, this often.
-const VOLUME_PERIOD: Duration = Duration::from_secs(30);
 /// How soon a new Pod's volumes are measured.
 const VOLUME_POLL: Duration = Duration::from_secs(5);
 /// The time between two readings, for a cgroup that has no recent one.
 const FIRST_RATE: Duration = Duration::from_millis(250);
 
 /// A handle to the node's stats provider.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct StatsProvider {
     address: Address<Provider>,
+    sources: Arc<Sources>,
 }
 
 impl StatsProvider {
     pub(crate) fn start(sources: Sources) -> Self {
         let sources = Arc::new(sources);
+        let shared = sources.clone();
         let create = move || Provider {
-            sources: sources.clone(),
+            sources: shared.clone(),
             identities: Identities::new(),
             rates: Rates::default(),
             volumes: HashMap::new(),
             probes: ProbeMetrics::default(),
         };
-        Self { address: actor::spawn("stats", create, Limits { mailbox: 1024, ..Limits::default() }) }
+        Self { address: actor::spawn("stats", create, Limits { mailbox: 1024, ..Limits::default() }), sources }
+    }
+
+    /// Measures the node alone, without CPU rates.
+    pub(crate) async fn node(&self) -> Result<NodeStats> {
+        collect::node(self.sources.clone()).await
     }
 
     /// Measures now. CPU rates may be missing.
     pub(crate) async fn snapshot(&self, detail: Detail) -> Result<Snapshot> {
-        self.address.send(Collect(detail)).await.map_err(unavailable)?
+        self.address.send(Collect(detail)).await.map_err(Error::unavailable("stats provider"))?
     }
 
     /// Measures now, and once more if a CPU rate needs a second reading.
@@ -59,12 +64,12 @@ impl StatsProvider {
 
     /// The latest measurements of all volumes. Needs nothing from the runtime.
     pub(crate) async fn volumes(&self) -> Result<Vec<VolumeStats>> {
-        self.address.send(ListVolumes).await.map_err(unavailable)
+        self.address.send(ListVolumes).await.map_err(Error::unavailable("stats provider"))
     }
 
     /// The body of `/metrics/probes`.
     pub(crate) async fn probe_metrics(&self) -> Result<String> {
-        self.address.send(RenderProbes).await.map_err(unavailable)
+        self.address.send(RenderProbes).await.map_err(Error::unavailable("stats provider"))
     }
 
     /// Counts probe results. Under overload a result goes uncounted rather than delaying its probe.
@@ -81,8 +86,10 @@ impl StatsProvider {
     }
 }
 
-fn unavailable(error: ActorError) -> Error {
-    Error::Pod(format!("stats provider: {error}"))
+impl std::fmt::Debug for StatsProvider {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StatsProvider").field("address", &self.address).finish_non_exhaustive()
+    }
 }
 
 #[derive(Message)]
@@ -165,8 +172,9 @@ async fn volume_sizes(sources: Arc<Sources>, mut previous: VolumeSizes) -> Resul
     blocking::run(move || {
         let mut sizes = VolumeSizes::new();
         for (uid, volumes) in mounted {
-            let recent =
-                previous.remove(&uid).filter(|old| old.at.elapsed() < VOLUME_PERIOD && old.mounted == volumes.len());
+            let recent = previous
+                .remove(&uid)
+                .filter(|old| old.at.elapsed() < sources.volume_period && old.mounted == volumes.len());
             let measured = recent.unwrap_or_else(|| Measured {
                 at: Instant::now(),
                 mounted: volumes.len(),

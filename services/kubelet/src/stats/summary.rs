@@ -27,6 +27,15 @@ struct Node {
     fs: Option<Filesystem>,
     #[serde(skip_serializing_if = "Option::is_none")]
     runtime: Option<Runtime>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rlimit: Option<Rlimit>,
+}
+
+#[derive(Serialize)]
+struct Rlimit {
+    time: Time,
+    maxpid: u64,
+    curproc: u64,
 }
 
 #[derive(Serialize)]
@@ -181,6 +190,7 @@ impl From<model::NodeStats> for Node {
             network: node.network.map(Network::from),
             fs: node.fs.map(Filesystem::from),
             runtime: node.image_fs.map(|fs| Runtime { image_fs: fs.into(), container_fs: fs.into() }),
+            rlimit: node.pids.map(|pids| Rlimit { time: Time(pids.time), maxpid: pids.limit, curproc: pids.used }),
         }
     }
 }

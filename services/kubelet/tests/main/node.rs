@@ -118,6 +118,7 @@ conf_dir = "{cni}"
                 "--node-ip=127.0.0.1".to_owned(),
                 "--address=127.0.0.1".to_owned(),
                 "--port=0".to_owned(),
+                "--shared-disk".to_owned(),
                 format!("--healthz-port={}", self.healthz_port),
                 "-v=4".to_owned(),
                 format!("--container-runtime-endpoint={}", self.endpoint()),

@@ -1,9 +1,9 @@
-//! What people see in the events of a node when its conditions change.
+//! The events that are recorded when a Node's conditions change.
 
 use k8s_openapi::api::core::v1::NodeCondition;
 
-/// The reasons of the events, from the conditions that the API server has to those that are told it now. A condition that it
-/// does not have yet is news, but for Ready.
+/// The reasons of the events for a change from the stored conditions to the new ones. A condition that appears for the
+/// first time counts as changed, except for Ready.
 pub(super) fn between(known: &[NodeCondition], now: &[NodeCondition]) -> Vec<&'static str> {
     let before = |type_: &str| known.iter().find(|one| one.type_ == type_).map(|one| one.status.as_str());
     now.iter()
@@ -41,20 +41,20 @@ mod tests {
     }
 
     #[test]
-    fn what_changed_is_news() {
-        let well = conditions(&[
+    fn each_transition_has_an_event() {
+        let healthy = conditions(&[
             ("MemoryPressure", "False"),
             ("DiskPressure", "False"),
             ("PIDPressure", "False"),
             ("Ready", "True"),
         ]);
         let sufficient = ["NodeHasSufficientMemory", "NodeHasNoDiskPressure", "NodeHasSufficientPID"];
-        assert_eq!(between(&[], &well), sufficient, "a new node: Ready comes without");
-        assert!(between(&well, &well).is_empty());
+        assert_eq!(between(&[], &healthy), sufficient, "a new node: Ready has no event");
+        assert!(between(&healthy, &healthy).is_empty());
         let full = conditions(&[("DiskPressure", "True"), ("Ready", "False")]);
-        assert_eq!(between(&well, &full), ["NodeHasDiskPressure", "NodeNotReady"]);
+        assert_eq!(between(&healthy, &full), ["NodeHasDiskPressure", "NodeNotReady"]);
         let unknown = conditions(&[("DiskPressure", "Unknown"), ("Ready", "Unknown")]);
         assert_eq!(between(&unknown, &full), ["NodeHasDiskPressure", "NodeNotReady"]);
-        assert_eq!(between(&unknown, &well)[1..], ["NodeHasNoDiskPressure", "NodeHasSufficientPID", "NodeReady"]);
+        assert_eq!(between(&unknown, &healthy)[1..], ["NodeHasNoDiskPressure", "NodeHasSufficientPID", "NodeReady"]);
     }
 }

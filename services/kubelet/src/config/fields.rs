@@ -1,0 +1,213 @@
+//! The fields of a KubeletConfiguration that this kubelet does not implement.
+//!
+//! A value that would change what Pods get is an error, because its author relies on it. Any other value that has no
+//! effect gives a warning, so that a file written for upstream's kubelet still works.
+
+use crate::error::{Error, Result};
+use serde_json::Value;
+
+/// Objects whose members are listed separately, as `parent.member`.
+const NESTED: [&str; 6] = [
+    "authentication",
+    "authentication.anonymous",
+    "authentication.webhook",
+    "authorization",
+    "authorization.webhook",
+    "logging",
+];
+
+const IMPLEMENTED: &[&str] = &[
+    "apiVersion",
+    "kind",
+    "address",
+    "allowedUnsafeSysctls",
+    "authentication.x509",
+    "cgroupDriver",
+    "cgroupRoot",
+    "clusterDNS",
+    "clusterDomain",
+    "containerLogMaxFiles",
+    "containerLogMaxSize",
+    "containerLogMonitorInterval",
+    "containerRuntimeEndpoint",
+    "crashLoopBackOff",
+    "enableDebuggingHandlers",
+    "enforceNodeAllocatable",
+    "evictionHard",
+    "evictionMaxPodGracePeriod",
+    "evictionMinimumReclaim",
+    "evictionPressureTransitionPeriod",
+    "evictionSoft",
+    "evictionSoftGracePeriod",
+    "failCgroupV1",
+    "failSwapOn",
+    "healthzBindAddress",
+    "healthzPort",
+    "imageGCHighThresholdPercent",
+    "imageGCLowThresholdPercent",
+    "imageMaximumGCAge",
+    "imageMinimumGCAge",
+    "imagePullCredentialsVerificationPolicy",
+    "kubeAPIBurst",
+    "kubeAPIQPS",
+    "kubeReserved",
+    "localStorageCapacityIsolation",
+    "maxOpenFiles",
+    "maxParallelImagePulls",
+    "maxPods",
+    "mergeDefaultEvictionSettings",
+    "nodeLeaseDurationSeconds",
+    "nodeStatusMaxImages",
+    "nodeStatusReportFrequency",
+    "nodeStatusUpdateFrequency",
+    "oomScoreAdj",
+    "podLogsDir",
+    "podPidsLimit",
+    "podsPerCore",
+    "port",
+    "preloadedImagesVerificationAllowlist",
+    "providerID",
+    "registerNode",
+    "registerWithTaints",
+    "resolvConf",
+    "serializeImagePulls",
+    "singleProcessOOMKill",
+    "staticPodPath",
+    "syncFrequency",
+    "systemReserved",
+    "tlsCertFile",
+    "tlsPrivateKeyFile",
+    "volumeStatsAggPeriod",
+];
+
+/// Fields that prevent the start, each with the values that describe what the kubelet does anyway.
+const REJECTED: &[(&str, &[&str])] = &[
+    ("cgroupsPerQOS", &["true"]),
+    ("cpuCFSQuota", &["true"]),
+    ("cpuManagerPolicy", &["none"]),
+    ("defaultPodSysctls", &[]),
+    ("memoryManagerPolicy", &["None"]),
+    ("memoryReservationPolicy", &["None"]),
+    ("memorySwap", &[r#"{"swapBehavior":"NoSwap"}"#]),
+    ("protectKernelDefaults", &["false"]),
+    ("qosReserved", &[]),
+    ("reservedMemory", &[]),
+    ("reservedSystemCPUs", &[]),
+    ("seccompDefault", &["false"]),
+    ("shutdownGracePeriod", &["0"]),
+    ("shutdownGracePeriodByPodPriority", &[]),
+    ("tlsMinVersion", &["VersionTLS12"]),
+    ("topologyManagerPolicy", &["none"]),
+    ("userNamespaces", &[r#"{"idsPerPod":65536}"#]),
+];
+
+/// Fields that give a warning: the values that describe what the kubelet does anyway, and what that is.
+const IGNORED: &[(&str, &[&str], &str)] = &[
+    ("authentication.anonymous.enabled", &["false"], "anonymous requests are always refused"),
+    ("authentication.webhook.cacheTTL", &["2m", "2m0s"], "tokens are cached for 2m"),
+    ("authentication.webhook.enabled", &["true"], "the API server always reviews tokens"),
+    ("authorization.mode", &["Webhook"], "the API server always authorizes requests"),
+    ("authorization.webhook.cacheAuthorizedTTL", &["5m", "5m0s"], "approvals are cached for 5m"),
+    ("authorization.webhook.cacheUnauthorizedTTL", &["30s"], "denials are cached for 30s"),
+    ("configMapAndSecretChangeDetectionStrategy", &["Watch"], "ConfigMaps and Secrets are always watched"),
+    ("containerLogMaxWorkers", &["1"], "logs are rotated one at a time"),
+    ("contentType", &["application/json"], "requests use JSON"),
+    ("cpuCFSQuotaPeriod", &["100ms"], "the period is 100ms"),
+    ("cpuManagerPolicyOptions", &[], "there is no CPU manager"),
+    ("cpuManagerReconcilePeriod", &[], "there is no CPU manager"),
+    ("enableContentionProfiling", &["false"], "there is no profiling endpoint"),
+    ("enableControllerAttachDetach", &["true"], "the controller always attaches volumes"),
+    ("enableDebugFlagsHandler", &["false"], "there is no /debug/flags endpoint"),
+    ("enableProfilingHandler", &["false"], "there is no profiling endpoint"),
+    ("enableServer", &["true"], "the HTTPS server always runs; restrict it with address"),
+    ("enableSystemLogHandler", &["false"], "there is no /logs endpoint"),
+    ("enableSystemLogQuery", &["false"], "there is no /logs endpoint"),
+    ("eventBurst", &[], "the rate of events is not configurable"),
+    ("eventRecordQPS", &[], "the rate of events is not configurable"),
+    ("featureGates", &[], "there are no feature gates"),
+    ("fileCheckFrequency", &["1s"], "static Pods are read every second"),
+    ("hairpinMode", &["none"], "the CNI configuration sets the hairpin mode"),
+    ("httpCheckFrequency", &[], "static Pods come only from staticPodPath"),
+    ("imageServiceEndpoint", &[], "images are managed through containerRuntimeEndpoint"),
+    ("iptablesDropBit", &[], "the kubelet creates no iptables rules"),
+    ("iptablesMasqueradeBit", &[], "the kubelet creates no iptables rules"),
+    ("kernelMemcgNotification", &["false"], "memory is measured every 10s"),
+    ("kubeReservedCgroup", &[], "only the cgroup of all Pods is limited"),
+    ("kubeletCgroups", &[], "the kubelet stays in the cgroup that it was started in"),
+    ("logging.flushFrequency", &[], "logs are not buffered"),
+    ("logging.format", &["text"], "use --log-format"),
+    ("logging.options", &[], "logs are not buffered"),
+    ("logging.verbosity", &[], "use -v"),
+    ("logging.vmodule", &[], "use -v"),
+    ("makeIPTablesUtilChains", &["false"], "the kubelet creates no iptables rules"),
+    ("memoryThrottlingFactor", &[], "memory.high is not set"),
+    ("podCIDR", &[], "the CNI configuration sets the range of Pods"),
+    ("readOnlyPort", &[], "there is no unauthenticated port"),
+    ("registryBurst", &[], "only maxParallelImagePulls limits pulls"),
+    ("registryPullQPS", &[], "only maxParallelImagePulls limits pulls"),
+    ("rotateCertificates", &["false"], "the client certificate is not renewed"),
+    ("runOnce", &["false"], "the kubelet keeps running"),
+    ("runtimeRequestTimeout", &["2m", "2m0s"], "the timeout is 2m"),
+    ("serverTLSBootstrap", &["false"], "the serving certificate is tlsCertFile, or self-signed"),
+    ("showHiddenMetricsForVersion", &[], "no metrics are hidden"),
+    ("shutdownGracePeriodCriticalPods", &[], "there is no graceful node shutdown"),
+    ("staticPodURL", &[], "static Pods come only from staticPodPath"),
+    ("staticPodURLHeader", &[], "static Pods come only from staticPodPath"),
+    ("streamingConnectionIdleTimeout", &[], "the container runtime closes idle streams"),
+    ("systemCgroups", &[], "system processes stay in their cgroups"),
+    ("systemReservedCgroup", &[], "only the cgroup of all Pods is limited"),
+    ("tlsCipherSuites", &[], "the server offers AES-GCM and ChaCha20-Poly1305 with forward secrecy"),
+    ("tlsCurvePreferences", &[], "the server offers X25519, P-256 and P-384"),
+    ("topologyManagerPolicyOptions", &[], "there is no topology manager"),
+    ("topologyManagerScope", &["container"], "there is no topology manager"),
+    ("tracing", &[], "use --otlp-endpoint and --trace-sampling"),
+    ("volumePluginDir", &[], "FlexVolume is not supported"),
+];
+
+/// Checks all fields of a file, and returns the warnings.
+pub(super) fn check(file: &Value) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    for (field, value) in flatten("", file) {
+        if IMPLEMENTED.contains(&field.as_str()) || is_unset(value) {
+            continue;
+        }
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let differs = |neutral: &[&str]| !neutral.contains(&text.as_str());
+        if let Some((_, neutral)) = REJECTED.iter().find(|(name, _)| *name == field) {
+            if differs(neutral) {
+                let problem = "is not implemented, and Pods would run without it; remove the field";
+                return Err(Error::Config(format!("{field}: {text} {problem}")));
+            }
+        } else if let Some((_, neutral, instead)) = IGNORED.iter().find(|(name, ..)| *name == field) {
+            warnings.extend(differs(neutral).then(|| format!("{field} has no effect: {instead}")));
+        } else {
+            warnings.push(format!("unknown field \"{field}\""));
+        }
+    }
+    Ok(warnings)
+}
+
+fn flatten<'a>(prefix: &str, object: &'a Value) -> Vec<(String, &'a Value)> {
+    let mut fields = Vec::new();
+    for (name, value) in object.as_object().into_iter().flatten() {
+        let path = format!("{prefix}{name}");
+        if NESTED.contains(&path.as_str()) {
+            fields.extend(flatten(&format!("{path}."), value));
+        } else {
+            fields.push((path, value));
+        }
+    }
+    fields
+}
+
+/// kubeadm writes the fields that were left out with their zero values.
+fn is_unset(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(_) => false,
+        Value::Number(number) => number.as_f64() == Some(0.0),
+        Value::String(text) => matches!(text.as_str(), "" | "0s"),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.values().all(|member| member == "0" || is_unset(member)),
+    }
+}

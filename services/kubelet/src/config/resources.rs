@@ -1,0 +1,244 @@
+//! The settings that protect the node: reservations, eviction, image garbage collection and cgroups.
+
+use super::file::duration;
+use crate::error::{Error, Result};
+use crate::thresholds::{Amount, Signal, Thresholds, split_pairs};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use trireme_machinery::quantity::Quantity;
+use trireme_service::args::parse_duration;
+
+type Map = BTreeMap<String, String>;
+
+/// Flags for reservations, eviction, image garbage collection and cgroups.
+#[derive(Debug, Clone, clap::Args)]
+pub struct ResourceFlags {
+    /// The disk is shared with other work, as on a developer's machine: by default, a full disk neither evicts Pods
+    /// nor removes images
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    shared_disk: Option<bool>,
+    /// Thresholds that evict Pods once they have been met for their grace period
+    #[arg(long, value_name = "SIGNAL<AMOUNT,…")]
+    eviction_soft: Option<String>,
+    /// Grace periods of the soft thresholds
+    #[arg(long, value_name = "SIGNAL=DURATION,…")]
+    eviction_soft_grace_period: Option<String>,
+    /// Longest termination grace period under a soft threshold; negative: the Pod's own [default: 0]
+    #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
+    eviction_max_pod_grace_period: Option<i64>,
+    /// How much to free beyond a threshold once it is met
+    #[arg(long, value_name = "SIGNAL=AMOUNT,…")]
+    eviction_minimum_reclaim: Option<String>,
+    /// Disk usage at which unused images are removed; 100 disables it [default: 85]
+    #[arg(long, value_name = "PERCENT")]
+    image_gc_high_threshold: Option<u64>,
+    /// Disk usage down to which unused images are removed [default: 80]
+    #[arg(long, value_name = "PERCENT")]
+    image_gc_low_threshold: Option<u64>,
+    /// Minimum age of an image that is removed to free space [default: 2m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    minimum_image_ttl_duration: Option<Duration>,
+    /// Resources reserved for the operating system: cpu, memory, ephemeral-storage and pid
+    #[arg(long, value_name = "RESOURCE=AMOUNT,…")]
+    system_reserved: Option<String>,
+    /// Resources reserved for the kubelet and the container runtime
+    #[arg(long, value_name = "RESOURCE=AMOUNT,…")]
+    kube_reserved: Option<String>,
+    /// With pods, all Pods together are limited to the unreserved resources; none disables that [default: pods]
+    #[arg(long, value_name = "LEVEL,…", value_delimiter = ',')]
+    enforce_node_allocatable: Option<Vec<String>>,
+    /// Maximum number of processes and threads in a Pod; -1: no limit [default: -1]
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pod_max_pids: Option<i64>,
+}
+
+/// The corresponding fields of a KubeletConfiguration.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ResourceFields {
+    eviction_hard: Option<Map>,
+    merge_default_eviction_settings: bool,
+    eviction_soft: Map,
+    eviction_soft_grace_period: Map,
+    eviction_max_pod_grace_period: i64,
+    eviction_minimum_reclaim: Map,
+    local_storage_capacity_isolation: Option<bool>,
+    #[serde(rename = "imageGCHighThresholdPercent")]
+    image_gc_high_threshold_percent: Option<u64>,
+    #[serde(rename = "imageGCLowThresholdPercent")]
+    image_gc_low_threshold_percent: Option<u64>,
+    #[serde(rename = "imageMinimumGCAge")]
+    image_minimum_gc_age: Option<String>,
+    #[serde(rename = "imageMaximumGCAge")]
+    image_maximum_gc_age: Option<String>,
+    system_reserved: Map,
+    kube_reserved: Map,
+    enforce_node_allocatable: Option<Vec<String>>,
+    pod_pids_limit: Option<i64>,
+    #[serde(rename = "singleProcessOOMKill")]
+    single_process_oom_kill: Option<bool>,
+}
+
+/// How Pods are evicted, apart from the hard thresholds.
+#[derive(Debug, Clone)]
+pub(crate) struct EvictionPolicy {
+    pub(crate) soft: Vec<SoftThreshold>,
+    pub(crate) minimum_reclaim: Thresholds,
+    pub(crate) max_pod_grace_seconds: i64,
+    /// Whether a Pod is evicted for exceeding its own storage limits.
+    pub(crate) enforce_storage_limits: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct SoftThreshold {
+    pub(crate) signal: Signal,
+    pub(crate) amount: Amount,
+    pub(crate) grace_period: Duration,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ImageGcPolicy {
+    /// 100 disables collection by disk usage.
+    pub(crate) high_percent: u64,
+    pub(crate) low_percent: u64,
+    pub(crate) min_age: Duration,
+    /// An image that has been unused for longer is removed, however much space is free.
+    pub(crate) max_age: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CgroupPolicy {
+    /// The sum of `systemReserved` and `kubeReserved`, by resource.
+    pub(crate) reserved: BTreeMap<String, Quantity>,
+    /// Whether the cgroup of all Pods is limited to the unreserved resources.
+    pub(crate) enforce_allocatable: bool,
+    pub(crate) pod_pids_limit: Option<i64>,
+    pub(crate) single_process_oom_kill: Option<bool>,
+}
+
+/// Resolves each setting from its flag, else from the file, else from its default.
+pub(super) struct Settings<'a> {
+    pub(super) flags: &'a ResourceFlags,
+    pub(super) file: &'a ResourceFields,
+}
+
+impl Settings<'_> {
+    /// `flag` is `--eviction-hard`. Thresholds that are given replace all defaults, so an empty list disables eviction.
+    pub(super) fn hard_thresholds(&self, flag: Option<&str>) -> Result<Thresholds> {
+        let defaults = if self.is_disk_shared() { Thresholds::default().without_disk() } else { Thresholds::default() };
+        let given = match (flag, &self.file.eviction_hard) {
+            (Some(text), _) => split_pairs("--eviction-hard", text, '<')?,
+            (None, Some(amounts)) => amounts.clone(),
+            (None, None) => return Ok(defaults),
+        };
+        let given = Thresholds::of_field("evictionHard", &given)?;
+        Ok(if self.file.merge_default_eviction_settings { defaults.overridden_by(given) } else { given })
+    }
+
+    pub(super) fn eviction(&self) -> Result<EvictionPolicy> {
+        let Self { flags, file } = self;
+        let reclaim =
+            map("--eviction-minimum-reclaim", &flags.eviction_minimum_reclaim, '=', &file.eviction_minimum_reclaim)?;
+        Ok(EvictionPolicy {
+            soft: self.soft_thresholds()?,
+            minimum_reclaim: Thresholds::of_field("evictionMinimumReclaim", &reclaim)?,
+            max_pod_grace_seconds: flags.eviction_max_pod_grace_period.unwrap_or(file.eviction_max_pod_grace_period),
+            enforce_storage_limits: file.local_storage_capacity_isolation.unwrap_or(true),
+        })
+    }
+
+    fn soft_thresholds(&self) -> Result<Vec<SoftThreshold>> {
+        const FIELD: &str = "evictionSoftGracePeriod";
+        let Self { flags, file } = self;
+        let given = &flags.eviction_soft_grace_period;
+        let mut grace_periods = BTreeMap::new();
+        for (name, text) in map("--eviction-soft-grace-period", given, '=', &file.eviction_soft_grace_period)? {
+            let period = duration(FIELD, Some(&text))?.unwrap_or_default();
+            grace_periods.extend(Signal::parse(FIELD, &name)?.map(|signal| (signal, period)));
+        }
+        let amounts = map("--eviction-soft", &flags.eviction_soft, '<', &file.eviction_soft)?;
+        let thresholds = Thresholds::of_field("evictionSoft", &amounts)?;
+        let soft = thresholds.enabled().map(|(signal, amount)| match grace_periods.get(&signal) {
+            Some(&grace_period) => Ok(SoftThreshold { signal, amount: amount.clone(), grace_period }),
+            None => Err(Error::Config(format!(
+                "{FIELD}: grace period must be specified for the soft eviction threshold {}",
+                signal.name()
+            ))),
+        });
+        soft.collect()
+    }
+
+    pub(super) fn image_gc(&self) -> Result<ImageGcPolicy> {
+        let Self { flags, file } = self;
+        let high = flags.image_gc_high_threshold.or(file.image_gc_high_threshold_percent);
+        let high_percent = high.unwrap_or(if self.is_disk_shared() { 100 } else { 85 });
+        let low_percent = flags.image_gc_low_threshold.or(file.image_gc_low_threshold_percent).unwrap_or(80);
+        if high_percent > 100 || low_percent >= high_percent {
+            return Err(Error::Config(format!(
+                "imageGCLowThresholdPercent (--image-gc-low-threshold) {low_percent} must be less than \
+                 imageGCHighThresholdPercent (--image-gc-high-threshold) {high_percent}, which must be at most 100"
+            )));
+        }
+        let min_age = duration("imageMinimumGCAge", file.image_minimum_gc_age.as_deref())?;
+        let min_age = flags.minimum_image_ttl_duration.or(min_age).unwrap_or(Duration::from_secs(120));
+        let max_age = duration("imageMaximumGCAge", file.image_maximum_gc_age.as_deref())?;
+        if let Some(max_age) = max_age.filter(|max_age| *max_age <= min_age) {
+            return Err(Error::Config(format!(
+                "imageMaximumGCAge {max_age:?} must be greater than imageMinimumGCAge {min_age:?}"
+            )));
+        }
+        Ok(ImageGcPolicy { high_percent, low_percent, min_age, max_age })
+    }
+
+    pub(super) fn cgroups(&self) -> Result<CgroupPolicy> {
+        let Self { flags, file } = self;
+        let mut reserved: BTreeMap<String, Quantity> = BTreeMap::new();
+        for (field, amounts) in [
+            ("systemReserved", map("--system-reserved", &flags.system_reserved, '=', &file.system_reserved)?),
+            ("kubeReserved", map("--kube-reserved", &flags.kube_reserved, '=', &file.kube_reserved)?),
+        ] {
+            for (resource, amount) in amounts {
+                let amount = reservation(field, &resource, &amount)?;
+                let sum = reserved.entry(resource).or_default();
+                *sum = sum.add(&amount);
+            }
+        }
+        let levels = flags.enforce_node_allocatable.as_ref().or(file.enforce_node_allocatable.as_ref());
+        if let Some(level) = levels.into_iter().flatten().find(|level| !matches!(level.as_str(), "pods" | "none" | ""))
+        {
+            return Err(Error::Config(format!(
+                "enforceNodeAllocatable (--enforce-node-allocatable): \"{level}\" is not supported; use pods or none"
+            )));
+        }
+        Ok(CgroupPolicy {
+            reserved,
+            enforce_allocatable: levels.is_none_or(|levels| levels.iter().any(|level| level == "pods")),
+            pod_pids_limit: flags.pod_max_pids.or(file.pod_pids_limit).filter(|limit| *limit > 0),
+            single_process_oom_kill: file.single_process_oom_kill,
+        })
+    }
+
+    fn is_disk_shared(&self) -> bool {
+        self.flags.shared_disk == Some(true)
+    }
+}
+
+/// The pairs of a flag if it is set, otherwise those of the file.
+fn map(flag: &str, value: &Option<String>, separator: char, field: &Map) -> Result<Map> {
+    value.as_ref().map_or_else(|| Ok(field.clone()), |text| split_pairs(flag, text, separator))
+}
+
+fn reservation(field: &str, resource: &str, amount: &str) -> Result<Quantity> {
+    let invalid = |problem: String| Error::Config(format!("{field}: {problem}"));
+    if !matches!(resource, "cpu" | "memory" | "ephemeral-storage" | "pid") {
+        return Err(invalid(format!("cannot reserve \"{resource}\" resource")));
+    }
+    let quantity = Quantity::parse(amount).map_err(|error| {
+        invalid(format!("failed to parse quantity \"{amount}\" for \"{resource}\" resource: {error}"))
+    })?;
+    if quantity.is_negative() {
+        return Err(invalid(format!("resource quantity for \"{resource}\" cannot be negative: {amount}")));
+    }
+    Ok(quantity)
+}
