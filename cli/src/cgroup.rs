@@ -24,12 +24,14 @@ const DYING: Duration = Duration::from_secs(20);
 fn roots(id: &str) -> Vec<PathBuf> {
     let mount = Path::new(MOUNT);
     let hierarchies = fs::read_dir(mount).into_iter().flatten().flatten().map(|entry| entry.path());
-    let prefix = format!("trireme-{id}-n");
+    // The second is the name of a node's slice under the systemd driver.
+    let prefixes = [format!("trireme-{id}-n"), format!("trireme_{id}_n")];
     std::iter::once(mount.to_owned())
         .chain(hierarchies)
         .flat_map(|hierarchy| folders(&hierarchy))
         .filter(|folder| {
-            folder.file_name().and_then(|name| name.to_str()).is_some_and(|name| name.starts_with(&prefix))
+            let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+            prefixes.iter().any(|prefix| name.starts_with(prefix))
         })
         .collect()
 }
@@ -69,7 +71,9 @@ pub(crate) fn kill(id: &str, grace: Duration) -> anyhow::Result<Ended> {
 /// Like [`kill`], for one node.
 pub(crate) fn kill_node(id: &str, n: u8, grace: Duration) -> anyhow::Result<Ended> {
     let mut roots = roots(id);
-    roots.retain(|root| root.ends_with(format!("trireme-{id}-n{n}")));
+    roots.retain(|root| {
+        root.ends_with(format!("trireme-{id}-n{n}")) || root.ends_with(format!("trireme_{id}_n{n}.slice"))
+    });
     kill_below(&roots, grace)
 }
 
@@ -126,7 +130,13 @@ pub(crate) fn remove(id: &str) {
         // Busy or gone: the kernel takes an empty one away with the next boot at the latest.
         let _busy = fs::remove_dir(folder);
     }
-    roots(id).iter().for_each(|root| remove(root));
+    for root in roots(id) {
+        if let Some(slice) = root.file_name().and_then(|name| name.to_str()).filter(|name| name.ends_with(".slice")) {
+            // Otherwise systemd creates it again. It fails during a shutdown, which removes the slice anyway.
+            let _shutting_down = crate::host::run("systemctl", &["stop", "--no-block", slice]);
+        }
+        remove(&root);
+    }
 }
 
 #[cfg(test)]

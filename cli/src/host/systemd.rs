@@ -94,7 +94,7 @@ fn write_stop_script(state: &State, text: &str) -> io::Result<()> {
 /// The service's `ExecStop`. If the binary has been removed, it still kills the containers (cgroup v2).
 fn stop_script(state: &State, binary: &Path) -> String {
     let [binary, root] = [binary, state.root()].map(shell::quoted);
-    let kill = format!("echo 1 | tee /sys/fs/cgroup/trireme-{}-n*/cgroup.kill", state.id());
+    let kill = format!("echo 1 | tee /sys/fs/cgroup/trireme[-_]{}[-_]n*/cgroup.kill", state.id());
     format!("rm \"$0\"\n{binary} down --state-dir {root} || {kill}\n")
 }
 

@@ -1,4 +1,4 @@
-//! containerd of a node: what the user says of it, and the configuration that comes of that.
+//! The options of a node's containerd, and its configuration file.
 
 use std::{
     path::{Path, PathBuf},
@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 /// Where containerd 2 looks for registry configuration by default; 1.x has no default.
 const REGISTRY_DIRECTORIES: [&str; 2] = ["/etc/containerd/certs.d", "/etc/docker/certs.d"];
 
-/// What the user says of the nodes' containerd.
+/// The command-line options of the nodes' containerd.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct Containerd {
     /// Directory of registry mirrors and CAs, laid out as containerd's certs.d: HOST/hosts.toml or HOST/ca.crt
@@ -21,9 +21,31 @@ pub(crate) struct Containerd {
     /// Additional RuntimeClass handler, such as kata=io.containerd.kata.v2. Repeatable.
     #[arg(long, value_name = "NAME=TYPE")]
     pub(crate) runtime_handler: Vec<Handler>,
+    /// Cgroup driver of containerd and the kubelet. Run `trireme down` before changing it.
+    #[arg(long, value_name = "DRIVER", value_enum, default_value_t)]
+    pub(crate) cgroup_driver: CgroupDriver,
 }
 
-/// A runtime handler: what RuntimeClasses call it, and containerd's name of the shim that runs it.
+/// How a node's cgroups are created.
+#[derive(clap::ValueEnum, Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum CgroupDriver {
+    /// As directories in /sys/fs/cgroup.
+    #[default]
+    Cgroupfs,
+    /// As systemd slices and scopes; the host must run systemd.
+    Systemd,
+}
+
+impl CgroupDriver {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Cgroupfs => "cgroupfs",
+            Self::Systemd => "systemd",
+        }
+    }
+}
+
+/// A runtime handler: its name in RuntimeClasses, and containerd's name for its shim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Handler {
     name: String,
@@ -36,7 +58,7 @@ impl FromStr for Handler {
     fn from_str(text: &str) -> Result<Self, String> {
         let wanted = || "NAME=TYPE, such as kata=io.containerd.kata.v2".to_owned();
         let (name, shim) = text.split_once('=').ok_or_else(wanted)?;
-        // The name is a DNS label in a RuntimeClass, and both stand between quotes in the configuration.
+        // The name is a DNS label in a RuntimeClass, and both are quoted in the configuration.
         let is_label = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
         let is_type = shim.chars().all(|c| c.is_ascii_alphanumeric() || ".-_/".contains(c));
         if name.is_empty() || shim.is_empty() || !is_label || !is_type {
@@ -64,6 +86,10 @@ impl Containerd {
         let path = std::env::join_paths(directories.context("--registry-hosts")?).context("--registry-hosts")?;
         let path = toml_string(path.as_ref())?;
         let mut text = format!("\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = {path}\n");
+        if self.cgroup_driver == CgroupDriver::Systemd {
+            text +=
+                "\n[plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.runc.options]\nSystemdCgroup = true\n";
+        }
         for Handler { name, shim } in &self.runtime_handler {
             let table = format!("plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.\"{name}\"");
             anyhow::ensure!(!text.contains(&format!("[{table}]")), "--runtime-handler names {name} twice");
@@ -72,11 +98,11 @@ impl Containerd {
         Ok(text)
     }
 
-    /// The configuration of a containerd whose files lie in `folder`, and the name of its file. The name tells the user's
-    /// words from others: so other words are other flags of the process, and it is started anew.
+    /// The name and contents of the configuration file. The name depends on the options, so that changing one changes
+    /// containerd's arguments and restarts it.
     pub(crate) fn configuration(&self, node: &Node<'_>) -> anyhow::Result<(String, String)> {
         let added = self.added()?;
-        let name = match self.registry_hosts.is_none() && self.runtime_handler.is_empty() {
+        let name = match added == Self::default().added()? {
             true => "config.toml".to_owned(),
             false => {
                 let digest = Sha256::digest(added.as_bytes());
@@ -87,11 +113,11 @@ impl Containerd {
     }
 }
 
-/// Where a node's containerd has its things.
+/// The paths and host capabilities of a node's containerd.
 pub(crate) struct Node<'a> {
     /// Images and containers.
     pub(crate) root: &'a Path,
-    /// Where it serves CRI; what it keeps until the next boot lies beside it.
+    /// The CRI socket. containerd's state directory is beside it.
     pub(crate) socket: &'a Path,
     /// The CNI configuration.
     pub(crate) cni: &'a Path,
@@ -200,20 +226,27 @@ mod tests {
     }
 
     #[test]
+    fn the_systemd_driver_is_passed_to_runc() {
+        let (name, text) = configuration(&Containerd { cgroup_driver: CgroupDriver::Systemd, ..Containerd::default() });
+        assert!(name != "config.toml" && text.ends_with("runc.options]\nSystemdCgroup = true\n"), "{name}: {text}");
+    }
+
+    #[test]
     fn paths_are_escaped() {
         assert_eq!(toml_string(Path::new("/a\"b\\c\n\x7f")).unwrap(), r#""/a\"b\\c\n\u007f""#);
     }
 
     #[test]
-    fn what_the_user_says_is_added_under_a_name_of_its_own() {
+    fn options_are_appended_and_change_the_file_name() {
         let (plain, base) = configuration(&Containerd::default());
         assert_eq!(plain, "config.toml");
         assert!(base.contains("conf_dir = \"/n/cni\"") && base.contains("state = \"/run/c\""), "{base}");
-        let said = Containerd {
+        let options = Containerd {
             registry_hosts: Some("/etc/containerd/certs.d".into()),
             runtime_handler: vec!["kata=io.containerd.kata.v2".parse().unwrap()],
+            ..Containerd::default()
         };
-        let (name, text) = configuration(&said);
+        let (name, text) = configuration(&options);
         assert_ne!(name, plain);
         let added = text.strip_prefix(base.strip_suffix(&Containerd::default().added().unwrap()).unwrap()).unwrap();
         assert_eq!(
@@ -226,7 +259,11 @@ config_path = "/etc/containerd/certs.d"
 runtime_type = "io.containerd.kata.v2"
 "#
         );
-        assert_ne!(configuration(&Containerd { registry_hosts: None, ..said }).0, name, "other words, another file");
+        assert_ne!(
+            configuration(&Containerd { registry_hosts: None, ..options }).0,
+            name,
+            "other options, another file"
+        );
     }
 
     #[test]

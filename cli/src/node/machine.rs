@@ -1,5 +1,4 @@
-//! What a container lacks to be a machine that runs containers: mounts that are told further, a cgroup that may have
-//! others below it, an address that stays, and neighbours that find its Pods.
+//! Prepares a container to run containers: shared mounts, a delegated cgroup, a stable address, and proxy ARP for Pods.
 
 use std::{
     fs,
@@ -15,36 +14,45 @@ use crate::{host, process::POLL};
 
 /// Where cgroups are mounted.
 const CGROUPS: &str = "/sys/fs/cgroup";
-/// How long others may take to leave this container's own cgroup.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long other processes may take to leave this container's own cgroup.
+const DELEGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Has what is mounted later show in the Pods that ask for it.
+/// Makes later mounts propagate to the Pods that request it.
 pub(crate) fn share_mounts() -> anyhow::Result<()> {
     let none: Option<&str> = None;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SHARED, none).context("cannot share mounts with Pods")
 }
 
-/// On cgroup v2 a cgroup has either processes or others below it that are limited: moves the processes of this
-/// container's own cgroup into one for them, and has those of Pods be limited.
+/// Mounts the directory `source` at `target`, creating both.
+pub(crate) fn bind(source: &Path, target: &Path) -> anyhow::Result<()> {
+    for directory in [source, target] {
+        fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+    }
+    let none: Option<&str> = None;
+    mount(Some(source), target, none, MsFlags::MS_BIND, none).with_context(|| format!("failed to mount {target:?}"))
+}
+
+/// On cgroup v2, a cgroup with processes cannot enable controllers for its children. This moves the container's own
+/// processes into a leaf, so that Pods can be limited.
 pub(crate) fn make_room_for_cgroups() -> anyhow::Result<()> {
     let root = Path::new(CGROUPS);
     let is_root = fs::read_to_string("/proc/self/cgroup").is_ok_and(|own| own.trim_end() == "0::/");
     if is_root && root.join("cgroup.controllers").exists() { make_room(root) } else { Ok(()) }
 }
 
-/// Until the controllers are handed down, new processes may come into the cgroup, those of health checks for one.
+/// Until the controllers are enabled, new processes such as health checks may enter the cgroup.
 fn make_room(root: &Path) -> anyhow::Result<()> {
     let leaf = root.join("init");
     fs::create_dir_all(&leaf).with_context(|| leaf.display().to_string())?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + DELEGATION_TIMEOUT;
     loop {
         move_processes(root, &leaf)?;
-        match hand_down(root) {
+        match enable_controllers(root) {
             Err(error) if error.raw_os_error() == Some(nix::libc::EBUSY) && Instant::now() < deadline => {
                 std::thread::sleep(POLL);
                 continue;
             }
-            // The kubelet asks again for each Pod, controller by controller.
+            // The kubelet retries for each Pod, controller by controller.
             Err(error) => eprintln!("Pods may not be limited: {}: {error}", root.display()),
             Ok(()) => {}
         }
@@ -57,7 +65,7 @@ fn move_processes(from: &Path, to: &Path) -> anyhow::Result<()> {
     // One that is listed as 0 is not of this container yet, and cannot be moved from here.
     for pid in listed.lines().filter(|pid| *pid != "0") {
         match fs::write(to.join("cgroup.procs"), pid) {
-            // It ended meanwhile.
+            // It has exited.
             Err(error) if error.raw_os_error() == Some(nix::libc::ESRCH) => {}
             moved => moved.with_context(|| format!("cannot move process {pid} to {}", to.display()))?,
         }
@@ -65,33 +73,31 @@ fn move_processes(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has every controller that a cgroup has work in those below it too.
-fn hand_down(cgroup: &Path) -> std::io::Result<()> {
+/// Enables all of a cgroup's controllers for its children.
+fn enable_controllers(cgroup: &Path) -> std::io::Result<()> {
     let controllers = fs::read_to_string(cgroup.join("cgroup.controllers"))?;
     let all: Vec<String> = controllers.split_whitespace().map(|controller| format!("+{controller}")).collect();
     fs::write(cgroup.join("cgroup.subtree_control"), all.join(" "))
 }
 
-/// Gives the interface whose network the address is of that address too, and tells the neighbours. They reach Pods there as
-/// well, if these have addresses of that network.
+/// Adds the address to the interface on its network, and announces it to the neighbours.
 pub(crate) fn take_address(address: Ipv4Addr) -> anyhow::Result<()> {
     let text = address.to_string();
     let route = host::run("ip", &["-4", "-o", "route", "get", &text])?;
-    let interface = interface(&route).with_context(|| format!("no way to {address}: {route}"))?;
-    // One that an earlier start left is found as local.
+    let interface = interface(&route).with_context(|| format!("no route to {address}: {route}"))?;
+    // An address that an earlier start added is routed as local.
     if interface == "lo" {
         return Ok(());
     }
-    answer_for_pods(interface)?;
+    enable_proxy_arp(interface)?;
     host::run("ip", &["address", "replace", &format!("{address}/32"), "dev", interface])?;
-    // Those who knew the last node of this address would look for it up to a minute.
+    // Neighbours would otherwise keep the previous holder's MAC address for up to a minute.
     host::run("arping", &["-q", "-c", "1", "-A", "-I", interface, &text]).map(drop)
 }
 
-/// Has the kernel answer on this interface when somebody looks for an address that it has a way to on another one: so those
-/// without routes of ours, such as API servers, find the Pods of this node.
-fn answer_for_pods(interface: &str) -> anyhow::Result<()> {
-    // By itself it waits up to 0.8 s before it answers for others.
+/// Enables proxy ARP, so that hosts without routes to Pods, such as API servers, reach this node's Pods.
+fn enable_proxy_arp(interface: &str) -> anyhow::Result<()> {
+    // By default the kernel delays a proxied response by up to 0.8 s.
     let at_once = (format!("neigh/{interface}/proxy_delay"), "0");
     for (setting, value) in [at_once, (format!("conf/{interface}/proxy_arp"), "1")] {
         let file = Path::new("/proc/sys/net/ipv4").join(setting);
@@ -136,7 +142,7 @@ mod tests {
 
         container.kill().unwrap();
         container.wait().unwrap();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + DELEGATION_TIMEOUT;
         while root.exists() {
             assert!(Instant::now() < deadline);
             let _busy = fs::remove_dir(root.join("init")).and_then(|()| fs::remove_dir(&root));

@@ -1,14 +1,14 @@
 //! `trireme node`: a node that is a container of its own, as the Compose file has it: containerd, network agent, kubelet,
-//! proxy and volume provisioner side by side in the container's network, each started again when it ends.
+//! proxy and volume provisioner side by side in the container's network, each restarted when it exits.
 //!
-//! `trireme up` starts the same processes itself, apart from each other; [`Parts`] says for both what they are started with.
+//! `trireme up` starts the same processes itself, separately; [`Parts`] builds the command lines for both.
 
 mod containerd;
 pub(crate) mod features;
-mod kept;
 mod machine;
 mod parts;
 mod pool;
+mod supervisor;
 
 use std::{
     net::Ipv4Addr,
@@ -21,7 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use trireme_cloud_controller::inventory;
 use trireme_pki::Pair;
 
-use self::kept::Kept;
+use self::supervisor::Supervised;
 pub(crate) use self::{
     containerd::Containerd,
     parts::{Parts, Ports, network_flags, proxy_flags},
@@ -34,10 +34,10 @@ use crate::{
     terminal,
 };
 
-/// Where containerd serves CRI: where its clients look for it.
+/// containerd's default socket, where its clients look for it.
 const SOCKET: &str = "/run/containerd/containerd.sock";
 /// How long containerd may take until it serves.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The resolver of Pods that want the node's (`dnsPolicy: Default`): this container's own listens on its loopback, where
 /// no Pod reaches it.
 const RESOLVERS: &str = "nameserver 10.96.0.10\n";
@@ -45,34 +45,40 @@ const RESOLVERS: &str = "nameserver 10.96.0.10\n";
 /// Which node, and where its cluster is.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Addresses of nodes that come and go: this one takes the first that is free, and with it its name and its folder.
+    /// Address range of the node pool. The node takes the first free address, which determines its name and directory.
     #[arg(long)]
     pool: Pool,
-    /// The folder that all nodes of the pool share; each has its own below it.
+    /// Directory that all nodes of the pool share; each has a subdirectory.
     #[arg(long, default_value = "/var/lib/trireme")]
     dir: PathBuf,
     /// Keys and kubeconfigs, as `trireme pki --node-pool` makes them.
     #[arg(long, default_value = "/pki")]
     pki: PathBuf,
-    /// The API server's gRPC door, such as `https://api:6444`; without it, the kubeconfigs' server.
+    /// The API server's gRPC endpoint, such as `https://api:6444`; without it, the kubeconfigs' server.
     #[arg(long)]
     resources_endpoint: Option<String>,
     /// The cloud-controller's inventory. The node is listed there until it is stopped, and waits to be initialized.
     #[arg(long, value_name = "DIR")]
     instances_dir: Option<PathBuf>,
+    /// Mount the kubelet's root directory at this path. CSI drivers expect it at /var/lib/kubelet.
+    #[arg(long, value_name = "DIR")]
+    kubelet_dir: Option<PathBuf>,
     /// Directory of image archives (*.tar) to import, in addition to the built-in images.
     #[arg(long)]
     images: Option<PathBuf>,
     #[command(flatten)]
     containerd: Containerd,
-    /// A flag of a service: `kubelet.max-pods=50`. May be repeated.
+    /// Set a flag of a service, such as kubelet.max-pods=50. Repeatable.
     #[arg(long)]
     set: Vec<Setting>,
 }
 
-/// Runs a node until it is told to end; its Pods end with it.
+/// Runs a node until SIGTERM or SIGINT, and then stops its Pods.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let (name, address, _lock) = options.pool.take(&options.dir)?;
+    if let Some(directory) = &options.kubelet_dir {
+        machine::bind(&options.dir.join(&name).join("kubelet"), directory)?;
+    }
     machine::share_mounts()?;
     machine::make_room_for_cgroups()?;
     machine::take_address(address)?;
@@ -89,9 +95,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        let containerd = Kept::start(containerd);
+        let containerd = Supervised::start(containerd);
         let serve = async {
-            serves(&parts.socket).await?;
+            wait_for_socket(&parts.socket).await?;
             images::import(&parts.socket, &archives)?;
             images::pool::serve(images::Loaded::under(&options.dir), &parts.folder, &parts.socket)
         };
@@ -99,17 +105,17 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         tokio::select! {
             served = serve => {
                 served?;
-                started.extend(others.map(Kept::start));
+                started.extend(others.map(Supervised::start));
                 tokio::select! { _ = terminate.recv() => {} _ = interrupt.recv() => {} }
             }
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        futures::future::join_all(started.into_iter().map(Kept::stop)).await;
-        // Pods are told to end, as those of a machine that shuts down.
+        futures::future::join_all(started.into_iter().map(Supervised::stop)).await;
+        // Pods are stopped, as on a machine that shuts down.
         let socket = parts.socket.clone();
         if let Err(error) = tokio::task::spawn_blocking(move || cri::remove_pods(&socket)).await? {
-            eprintln!("Pods could not be ended: {error:#}");
+            eprintln!("failed to stop Pods: {error:#}");
         }
         containerd.stop().await;
         // Only after an orderly stop: a node that crashed has not been removed.
@@ -132,6 +138,7 @@ fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Par
     kubelet_client.push(format!("--resolv-conf={}", resolvers.display()));
     let serving = format!("kubelet-{name}-server");
     Ok(Parts {
+        kubelet_dir: options.kubelet_dir.clone().unwrap_or_else(|| folder.join("kubelet")),
         name: name.to_owned(),
         address,
         folder,
@@ -153,17 +160,19 @@ fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Par
         common: Vec::new(),
         kubelet_client,
         proxy_client: client("proxy"),
+        // In a directory that an earlier release generated, the agent has no identity of its own.
+        network_client: client(if file("network.kubeconfig".to_owned()).exists() { "network" } else { "proxy" }),
         local_path_client: client("local-path"),
         serving: Pair { cert: file(format!("{serving}.crt")), key: file(format!("{serving}.key")) },
         authority: file("ca.crt".to_owned()),
     })
 }
 
-async fn serves(socket: &Path) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+async fn wait_for_socket(socket: &Path) -> anyhow::Result<()> {
+    let deadline = Instant::now() + CONTAINERD_TIMEOUT;
     while tokio::net::UnixStream::connect(socket).await.is_err() {
         if Instant::now() >= deadline {
-            bail!("containerd does not serve after {} s", PATIENCE.as_secs());
+            bail!("containerd is not serving after {} s", CONTAINERD_TIMEOUT.as_secs());
         }
         tokio::time::sleep(POLL).await;
     }

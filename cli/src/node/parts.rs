@@ -1,4 +1,4 @@
-//! The processes of a node: what each is started with. Pure, but for containerd's configuration, which is a file.
+//! The command lines of a node's processes. Pure, except that containerd's configuration is written to a file.
 
 use std::{
     fs,
@@ -26,7 +26,7 @@ fn cni_plugins() -> PathBuf {
     features::cni_directory().unwrap_or_else(|| features::CNI_DIRECTORIES[0].into())
 }
 
-/// What says which things on the node are the network agent's: for one whose folders are below `folder`.
+/// The flags that identify what the network agent owns, on a node whose directories are below `folder`.
 pub(crate) fn network_flags(folder: &Path, instance: &str) -> Vec<String> {
     vec![
         format!("--cni-conf-dir={}", folder.join("cni").display()),
@@ -37,29 +37,31 @@ pub(crate) fn network_flags(folder: &Path, instance: &str) -> Vec<String> {
     ]
 }
 
-/// The same of the proxy.
+/// The flags that identify what the proxy owns.
 pub(crate) fn proxy_flags(instance: &str) -> Vec<String> {
     vec![PODS.to_owned(), format!("--table-suffix={instance}")]
 }
 
-/// A node, as its processes are told of it.
+/// The settings of a node's processes.
 pub(crate) struct Parts {
     pub(crate) name: String,
     pub(crate) address: Ipv4Addr,
-    /// Its folders lie below this one.
+    /// The parent of the node's directories.
     pub(crate) folder: PathBuf,
-    /// Where containerd serves CRI; what it keeps until the next boot lies beside it.
+    /// Where the kubelet sees `folder/kubelet`.
+    pub(crate) kubelet_dir: PathBuf,
+    /// The CRI socket. containerd's state directory is beside it.
     pub(crate) socket: PathBuf,
-    /// The folder of our programs.
+    /// The directory of Trireme's binaries.
     pub(crate) programs: PathBuf,
-    /// In the names of what the kernel keeps for all who share it; empty for a node on its own.
+    /// The instance's ID, in the names of shared kernel objects; empty for a node in its own container.
     pub(crate) instance: String,
-    /// The cgroup that those of Pods are made below.
+    /// The parent of the Pods' cgroups.
     pub(crate) cgroup: String,
-    /// The address of the pages with health and metrics.
+    /// The address of the health and metrics endpoints.
     pub(crate) pages: Ipv4Addr,
     pub(crate) ports: Ports,
-    /// What the user says of containerd.
+    /// The command-line options of containerd.
     pub(crate) containerd: Containerd,
     /// Whether containerd uses AppArmor where the host has it. A node in a container must not load profiles.
     pub(crate) apparmor: bool,
@@ -67,13 +69,15 @@ pub(crate) struct Parts {
     pub(crate) common: Vec<String>,
     /// How the kubelet reaches the API server.
     pub(crate) kubelet_client: Vec<String>,
-    /// How proxy and network agent do: they read all Nodes, a kubelet its own only.
+    /// How the proxy reaches the API server.
     pub(crate) proxy_client: Vec<String>,
+    /// How the network agent reaches the API server.
+    pub(crate) network_client: Vec<String>,
     /// How the volume provisioner reaches the API server.
     pub(crate) local_path_client: Vec<String>,
     /// The certificate that the kubelet serves with.
     pub(crate) serving: Pair,
-    /// Who signs those that may ask it.
+    /// The CA of the kubelet's clients.
     pub(crate) authority: PathBuf,
 }
 
@@ -99,7 +103,7 @@ impl Parts {
         }
     }
 
-    /// Writes containerd's configuration; gives back its process.
+    /// Writes containerd's configuration; returns its process.
     pub(crate) fn containerd(&self) -> anyhow::Result<Process> {
         let folder = self.folder.join("containerd");
         let cni = self.folder.join("cni");
@@ -135,7 +139,7 @@ impl Parts {
 
     pub(crate) fn network(&self) -> Process {
         let port = self.ports.network;
-        let mut arguments = self.proxy_client.clone();
+        let mut arguments = self.network_client.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
             format!("--health-bind-address={}:{port}", self.pages),
@@ -151,17 +155,17 @@ impl Parts {
         arguments.extend([
             format!("--hostname-override={}", self.name),
             format!("--node-ip={}", self.address),
-            format!("--root-dir={}", self.folder.join("kubelet").display()),
+            format!("--root-dir={}", self.kubelet_dir.display()),
             self.local_path_dir_flag(),
             format!("--pod-log-dir={}", self.folder.join("pod-logs").display()),
             format!("--pod-manifest-path={}", self.folder.join("manifests").display()),
             format!("--container-runtime-endpoint=unix://{}", self.socket.display()),
             format!("--cgroup-root={}", self.cgroup),
-            "--cgroup-driver=cgroupfs".to_owned(),
-            // A developer's disk is often nearly full, and no image garbage collection helps here: as kind has it.
-            "--eviction-hard=memory.available<100Mi,nodefs.available<0%,nodefs.inodesFree<0%".to_owned(),
+            format!("--cgroup-driver={}", self.containerd.cgroup_driver.name()),
+            // A developer's disk is often nearly full of other things, and loaded images cannot be pulled again.
+            "--shared-disk=true".to_owned(),
             format!("--port={}", self.ports.kubelet),
-            // Nodes may share a machine; they are asked at --health-bind-address.
+            // Nodes may share a machine; their health is checked at --health-bind-address.
             "--healthz-port=0".to_owned(),
             format!("--tls-cert-file={}", self.serving.cert.display()),
             format!("--tls-private-key-file={}", self.serving.key.display()),
@@ -195,7 +199,6 @@ impl Parts {
         let mut arguments = self.proxy_client.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
-            "--proxy-mode=nftables".to_owned(),
             format!("--health-bind-address={}:{port}", self.pages),
         ]);
         arguments.extend(proxy_flags(&self.instance));

@@ -1,6 +1,5 @@
-//! Nodes that come and go, as `--scale node=3` makes them: each takes the first name that nobody has, and with it an
-//! address, a certificate and a folder that the last one of that name left. So a node is the same after a restart,
-//! whichever container it runs in.
+//! The node pool of `--scale node=3`. Each container takes the first free name, and with it the address, certificate
+//! and directory of that name. So a node is the same after a restart, whichever container it runs in.
 
 use std::{net::Ipv4Addr, path::Path, str::FromStr};
 
@@ -32,17 +31,17 @@ impl FromStr for Pool {
 }
 
 impl Pool {
-    /// Every node there can be: name and address.
+    /// The name and address of every node in the pool.
     pub(crate) fn nodes(self) -> impl Iterator<Item = (String, Ipv4Addr)> {
-        // The last address of a range is nobody's.
+        // The last address of a range is not used.
         (1..u32::MAX >> self.prefix).map(move |n| (format!("node-{n}"), Ipv4Addr::from(u32::from(self.network) + n)))
     }
 
-    /// Takes the first node that no living process has. Its folder is below `folder`, which all nodes share, and is its own
+    /// Takes the first node that no running process holds. Its directory is below the shared `folder`, and is its own
     /// as long as the lock is held.
     ///
     /// # Errors
-    /// All are taken, or the folder cannot be made.
+    /// All nodes are taken, or the directory cannot be created.
     pub(crate) fn take(self, folder: &Path) -> anyhow::Result<(String, Ipv4Addr, Lock)> {
         for (name, address) in self.nodes() {
             if let Some(lock) = lock::try_take(&folder.join(&name))? {
@@ -70,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_takes_the_first_that_is_free() {
+    fn a_new_node_takes_the_first_free_name() {
         let folder = tempfile::tempdir().unwrap();
         let pool: Pool = "10.0.0.0/30".parse().unwrap();
         let take = || pool.take(folder.path());

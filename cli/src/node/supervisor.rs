@@ -1,4 +1,4 @@
-//! Processes that are kept running: the little of a service manager that a container with several of them needs.
+//! A minimal process supervisor, for a container that runs several services.
 
 use std::{
     process::Stdio,
@@ -13,47 +13,47 @@ use tokio::{process::Child, sync::oneshot, task::JoinHandle};
 
 use crate::{process::Process, program};
 
-/// One that ends is started again after this time at the earliest.
-const PACE: Duration = Duration::from_secs(1);
-/// How long one may take to end after SIGTERM.
+/// The minimum time between two starts of a process.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+/// How long a process may take to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// A process that is started again whenever it ends.
-pub(crate) struct Kept {
+/// A process that is restarted whenever it exits.
+pub(crate) struct Supervised {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
-impl Kept {
-    /// Starts it; what it says goes where this process' does.
+impl Supervised {
+    /// Starts the process, which inherits standard output and error.
     pub(crate) fn start(process: Process) -> Self {
         let (stop, stopped) = oneshot::channel();
-        Self { stop, task: tokio::spawn(keep(process, stopped)) }
+        Self { stop, task: tokio::spawn(supervise(process, stopped)) }
     }
 
-    /// Ends it for good.
+    /// Stops the process without restarting it.
     pub(crate) async fn stop(self) {
-        // One whose task ended has nothing to stop.
+        // If the task has finished, there is nothing to stop.
         let _ended = self.stop.send(());
         let _panicked = self.task.await;
     }
 }
 
-async fn keep(process: Process, mut stopped: oneshot::Receiver<()>) {
+async fn supervise(process: Process, mut stopped: oneshot::Receiver<()>) {
     loop {
         let begun = Instant::now();
         match spawn(&process) {
             Ok(mut child) => tokio::select! {
                 ended = child.wait() => match ended {
-                    Ok(status) => eprintln!("{} ended and is started again: {status}", process.name),
+                    Ok(status) => eprintln!("{} exited ({status}); restarting it", process.name),
                     Err(error) => eprintln!("{}: {error}", process.name),
                 },
-                _ = &mut stopped => return end(&process.name, child).await,
+                _ = &mut stopped => return terminate(&process.name, child).await,
             },
             Err(error) => eprintln!("cannot start {}: {error}", process.program.display()),
         }
         tokio::select! {
-            () = tokio::time::sleep(PACE.saturating_sub(begun.elapsed())) => {}
+            () = tokio::time::sleep(RESTART_DELAY.saturating_sub(begun.elapsed())) => {}
             _ = &mut stopped => return,
         }
     }
@@ -65,14 +65,14 @@ fn spawn(process: &Process) -> std::io::Result<Child> {
     command.stdin(Stdio::null()).current_dir("/").spawn()
 }
 
-async fn end(name: &str, mut child: Child) {
+async fn terminate(name: &str, mut child: Child) {
     let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
     if let Some(pid) = pid {
-        // One that ended just now is waited for all the same.
+        // If it has just exited, it still has to be reaped.
         let _gone = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }
     if tokio::time::timeout(GRACE, child.wait()).await.is_err() {
-        eprintln!("{name} did not end in {} s and is killed", GRACE.as_secs());
+        eprintln!("{name} did not exit within {} s; killing it", GRACE.as_secs());
         let _gone = child.kill().await;
     }
 }
@@ -108,11 +108,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_ends_is_started_again_and_what_is_stopped_ends_in_order() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = folder.path().join("log");
+    async fn a_process_is_restarted_until_it_is_stopped_gracefully() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = directory.path().join("log");
         let at = log.display();
-        let kept = Kept::start(script(format!(
+        let kept = Supervised::start(script(format!(
             "trap 'echo end >> {at}; exit' TERM; echo start >> {at}; \
              [ $(wc -l < {at}) -lt 2 ] && exit 1; while :; do sleep 0.05; done"
         )));

@@ -1,0 +1,85 @@
+//! What a kubelet does when its node runs low on disk. The threshold is larger than any disk, so nothing is filled.
+
+use anyhow::ensure;
+use trireme_testkit::{Cluster, Options, poll};
+
+use crate::support::{LONG, condition};
+
+const RELAXED: &str = "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n";
+const ALWAYS_LOW: &str = "
+evictionHard: {imagefs.available: 1Ei}
+imageMinimumGCAge: 1ms
+nodeStatusUpdateFrequency: 1s
+";
+
+fn pod(name: &str, fields: &str, args: &str) -> String {
+    let containers = format!("[{{name: c, image: 'trireme.local/echo:1', args: [{args}]}}]");
+    let spec = format!("{{nodeName: node-1, containers: {containers}, {fields}}}");
+    format!("---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {spec}}}\n")
+}
+
+fn wait(cluster: &Cluster, object: &str, state: &str) -> anyhow::Result<()> {
+    cluster.kubectl(&format!("wait {object} --for={state} --timeout=90s"))?.ok().map(drop)
+}
+
+#[test]
+fn disk_pressure_collects_garbage_then_evicts_by_priority_and_rejects_new_pods() -> anyhow::Result<()> {
+    let config = tempfile::NamedTempFile::new()?;
+    std::fs::write(&config, RELAXED)?;
+    let cluster = Cluster::up(Options::new(&format!("--set kubelet.config={}", config.path().display())))?;
+    let get = |object: &str| cluster.kubectl(&format!("get {object} -o json"))?.json();
+    wait(&cluster, "serviceaccount/default", "create")?;
+    cluster.kubectl("create priorityclass high --value=1000")?.ok()?;
+    let pods = [
+        pod("important", "priorityClassName: high", ""),
+        pod("ordinary", "", ""),
+        pod("critical", "priorityClassName: system-cluster-critical", ""),
+        pod("done", "restartPolicy: Never", "say, done"),
+    ];
+    cluster.apply(&pods.concat())?;
+    wait(&cluster, "pod/important pod/ordinary pod/critical", "condition=Ready")?;
+    wait(&cluster, "pod/done", "jsonpath={.status.phase}=Succeeded")?;
+
+    cluster.kill("kubelet-1")?;
+    std::fs::write(&config, format!("{RELAXED}{ALWAYS_LOW}"))?;
+    cluster.start()?;
+    wait(&cluster, "node/node-1", "condition=DiskPressure")?;
+    cluster.apply(&pod("late", "", ""))?;
+    wait(&cluster, "pod/important pod/ordinary pod/late", "jsonpath={.status.reason}=Evicted")?;
+
+    let ordinary = get("pod/ordinary")?;
+    let message = ordinary["status"]["message"].as_str().unwrap();
+    let expected = "The node was low on resource: ephemeral-storage. Threshold quantity: 1Ei, available: ";
+    assert!(message.starts_with(expected), "{message}");
+    assert_eq!(
+        (ordinary["status"]["phase"].as_str(), condition(&ordinary, "DisruptionTarget")),
+        (Some("Failed"), "True")
+    );
+    assert_eq!(get("pod/late")?["status"]["message"], "Pod was rejected: The node had condition: [DiskPressure]. ");
+    assert_eq!(get("pod/critical")?["status"]["phase"], "Running");
+    let log = cluster.log("kubelet-1");
+    let evicted: Vec<&str> = log.lines().filter(|line| line.contains("evicting Pod")).collect();
+    assert!(
+        matches!(evicted[..], [first, second] if first.contains("ordinary") && second.contains("important")),
+        "{log}"
+    );
+
+    // Only the critical Pod keeps its logs, and its image until it is deleted. The sandbox image always stays.
+    poll::until("the logs of stopped Pods are removed", LONG, || {
+        let left = std::fs::read_dir(cluster.state().join("nodes/1/pod-logs"))?.count();
+        ensure!(left == 1, "{left} directories");
+        Ok(())
+    })?;
+    assert_eq!(get("pod/done")?["status"]["containerStatuses"][0]["state"]["terminated"]["reason"], "Completed");
+    let images = || cluster.kubectl("get node/node-1 -o jsonpath={.status.images[*].names}")?.ok();
+    assert!(images()?.contains("trireme.local/echo:1"));
+    cluster.kubectl("delete pod critical")?.ok()?;
+    poll::until("the unused image is removed", LONG, || {
+        let images = images()?;
+        ensure!(!images.contains("trireme.local/echo:1") && images.contains("trireme.local/pause:1"), "{images}");
+        Ok(())
+    })?;
+    let metrics = cluster.kubectl("get --raw /api/v1/nodes/node-1/proxy/metrics")?.ok()?;
+    assert!(metrics.contains("kubelet_evictions{eviction_signal=\"imagefs.available\"} 2"), "{metrics}");
+    Ok(())
+}
