@@ -10,7 +10,8 @@ use trireme_machinery::{codec::yaml, time};
 /// When the cases are looked at.
 const NOW: &str = "2026-01-01T01:00:00Z";
 /// What a caller who may see everything has read.
-const KINDS: [&str; 19] = [
+const KINDS: [&str; 20] = [
+    "NetworkPolicy",
     "APIService",
     "IngressClass",
     "Secret",

@@ -1,4 +1,4 @@
-//! Where a Service leads: the Pods that it selects, and the EndpointSlices that say so.
+//! A Service's backends: the Pods that it selects, and its EndpointSlices.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ fn selector(service: &Object) -> Option<Selector> {
     Selector::from_label_selector(&serde_json::json!({ "matchLabels": wanted })).ok()
 }
 
-/// The Pods that it leads to once they are ready: nobody is led to those that are finished or ending.
+/// The selected Pods, except for finished and terminating ones, which never become endpoints.
 fn pods<'a>(facts: &'a Facts, service: &Object, selector: &Selector) -> Vec<&'a Object> {
     let here = |object: &&Object| object.namespace() == service.namespace();
     let stays = |pod: &&Object| pod.deleted().is_none() && !matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
@@ -29,7 +29,13 @@ fn pods<'a>(facts: &'a Facts, service: &Object, selector: &Selector) -> Vec<&'a 
     facts.all("Pod").filter(here).filter(selects).filter(stays).collect()
 }
 
-/// Whether Pods are there to be led to, and ready.
+/// The Pods that receive the Service's traffic.
+pub(super) fn ready_pods<'a>(facts: &'a Facts, service: &Object) -> Vec<&'a Object> {
+    let Some(selector) = selector(service) else { return Vec::new() };
+    pods(facts, service, &selector).into_iter().filter(|pod| pod::is_ready(pod)).collect()
+}
+
+/// Checks that the Service selects a ready Pod.
 pub(super) fn selected(facts: &Facts, service: &Object) -> Option<Answer> {
     let selector = selector(service)?;
     let pods = pods(facts, service, &selector);
@@ -44,7 +50,7 @@ pub(super) fn selected(facts: &Facts, service: &Object) -> Option<Answer> {
     Some(answer.field(service, "spec.selector", format!("{selector} selects {} Pods, none of them ready", pods.len())))
 }
 
-/// No Pod has the labels. What would make some may be held up itself.
+/// No Pod has the labels. The workload that would create one may itself be blocked.
 fn none(facts: &Facts, service: &Object, selector: &Selector) -> Answer {
     let makers = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"];
     let here = |object: &&Object| object.namespace() == service.namespace();
@@ -71,7 +77,7 @@ fn none(facts: &Facts, service: &Object, selector: &Selector) -> Answer {
     }
 }
 
-/// A Pod that has one of the labels with another value, or one of several; one that has them all is over.
+/// Cites a Pod that has some of the selector's keys but does not match it.
 fn nearest(facts: &Facts, service: &Object, selector: &Selector, answer: Answer) -> Answer {
     let has_key = |pod: &&Object| {
         let has_one = selector.requirements().iter().any(|wanted| !pod.label(&wanted.key).is_empty());
@@ -91,7 +97,7 @@ fn declared<'a>(pods: &[&'a Object]) -> impl Iterator<Item = &'a Value> {
     pods.iter().copied().flat_map(containers).flat_map(|container| container["ports"].as_array().into_iter().flatten())
 }
 
-/// A number that it leads to while its Pods declare others. They need not declare any, so this may be as it should.
+/// A target port that the Pods do not declare, although they declare others. Only a hint, since declaring is optional.
 pub(super) fn odd_port(facts: &Facts, service: &Object) -> Option<String> {
     let pods = pods(facts, service, &selector(service)?);
     let known: BTreeSet<i64> = declared(&pods).filter_map(|port| port["containerPort"].as_i64()).collect();
@@ -101,7 +107,7 @@ pub(super) fn odd_port(facts: &Facts, service: &Object) -> Option<String> {
     Some(format!("if connections fail: targetPort is {odd}, and the Pods declare {}", known.join(", ")))
 }
 
-/// A port that leads to a name which no Pod has.
+/// A named target port that no Pod has.
 fn unnamed_port(service: &Object, pods: &[&Object]) -> Option<Answer> {
     let has = |name: &str| declared(pods).any(|port| port["name"] == name);
     let named = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_str());
@@ -121,12 +127,12 @@ pub(super) fn slices<'a>(facts: &'a Facts, service: &'a Object) -> impl Iterator
     facts.all("EndpointSlice").filter(is)
 }
 
-/// Whether the slices say what the Pods say.
+/// Checks that the slices list a ready Pod.
 pub(super) fn sliced(facts: &Facts, service: &Object) -> Option<Answer> {
     if !facts.knows("EndpointSlice") {
         return None;
     }
-    // A Pod that is gone, or not ready any more, may still be named where nobody keeps the slices.
+    // Without a running controller, a slice may still list a Pod that is gone or unready.
     let is_ready = |uid: &Value| facts.all("Pod").any(|pod| *uid == pod.uid() && pod::is_ready(pod));
     let serves = |endpoint: &Value| {
         let uid = &endpoint["targetRef"]["uid"];

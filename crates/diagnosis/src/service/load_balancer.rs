@@ -2,6 +2,7 @@
 
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
+use crate::leaders::{Leader, Standing};
 use crate::object::Object;
 
 const PENDING: &str = "LoadBalancerPending";
@@ -34,6 +35,10 @@ pub(super) fn pending(facts: &Facts, service: &Object) -> Option<Answer> {
         let next = "install that controller, or recreate the Service without spec.loadBalancerClass";
         return Some(answer.since(service.created()).field(service, "spec.loadBalancerClass", class).next(next));
     }
+    if let Standing::Silent(since) = Leader::CloudController.standing(facts) {
+        let answer = answer("the cloud-controller is not running").since(since.or(service.created()));
+        return Some(answer.next("start it with `trireme up` or `docker compose up`, and read its log"));
+    }
     let answer = answer("the cloud controller has not created its load balancer");
     Some(match facts.event(service, &["EnsuringLoadBalancer"]) {
         Some(event) => answer.event(event).next("wait, or see the cloud-controller's log"),
@@ -42,6 +47,13 @@ pub(super) fn pending(facts: &Facts, service: &Object) -> Option<Answer> {
             .field(service, "status.loadBalancer", "{}")
             .next("run a cloud controller, or use type NodePort or ClusterIP"),
     })
+}
+
+/// Source ranges drop other clients' packets without any error.
+pub(super) fn source_ranges(_: &Facts, service: &Object) -> Option<String> {
+    let ranges = service.list("/spec/loadBalancerSourceRanges").iter().filter_map(|range| range.as_str());
+    let ranges = ranges.collect::<Vec<_>>().join(", ");
+    (!ranges.is_empty()).then(|| format!("if connections time out: the load balancer accepts only clients in {ranges}"))
 }
 
 /// The load balancer exists, but reports an error for a port.

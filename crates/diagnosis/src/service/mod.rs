@@ -1,7 +1,8 @@
-//! A Service: from its selector over Pods and EndpointSlices to the rules on the nodes and the name in the DNS.
+//! Diagnoses a Service: its selector, Pods, EndpointSlices and NetworkPolicies, the nodes' rules, and its DNS name.
 
 mod endpoints;
 mod load_balancer;
+mod network_policy;
 mod programmed;
 
 use crate::answer::Answer;
@@ -11,10 +12,11 @@ use crate::object::Object;
 type Rule = fn(&Facts, &Object) -> Option<Answer>;
 
 /// The steps in their order. An address from outside does not wait for endpoints, so it comes first.
-const STEPS: [Rule; 6] = [
+const STEPS: [Rule; 7] = [
     load_balancer::pending,
     endpoints::selected,
     endpoints::sliced,
+    network_policy::blocked,
     programmed::proxies,
     programmed::names,
     load_balancer::port_error,
@@ -36,7 +38,10 @@ pub(crate) fn behind(facts: &Facts, service: &Object) -> Option<Answer> {
     endpoints::selected(facts, service).or_else(|| endpoints::sliced(facts, service))
 }
 
-/// What may be odd about one with which nothing is wrong.
-pub(crate) fn hint(facts: &Facts, service: &Object) -> Option<String> {
-    endpoints::odd_port(facts, service)
+/// What could still make connections to a healthy Service fail.
+pub(crate) fn hints(facts: &Facts, service: &Object) -> Vec<String> {
+    [network_policy::hint, endpoints::odd_port, load_balancer::source_ranges]
+        .iter()
+        .filter_map(|hint| hint(facts, service))
+        .collect()
 }

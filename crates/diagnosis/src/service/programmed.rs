@@ -1,5 +1,5 @@
-//! Whether nodes and DNS have taken up what the API says of a Service. Trireme's proxies and DNS servers tell how far they
-//! are on Leases; others tell nothing, and then nothing is said of them here.
+//! Whether the proxies and the DNS have applied a Service. Trireme's publish their synced revision in Leases; other
+//! implementations do not, and are not checked.
 
 use trireme_machinery::time;
 
@@ -10,17 +10,17 @@ use crate::leaders::{Lag, followers, lag};
 use crate::object::Object;
 use crate::{node, pod};
 
-/// Where the DNS of a cluster is found, whoever serves it.
+/// The cluster's DNS Service, whichever server is behind it.
 const DNS: (&str, &str) = ("kube-system", "kube-dns");
 
-/// The rules of the Service stand on every node that is well.
+/// Checks that every healthy node has the Service's rules.
 pub(super) fn proxies(facts: &Facts, service: &Object) -> Option<Answer> {
     let mut wanted: Vec<&Object> = slices(facts, service).collect();
     wanted.push(service);
     let (lease, name, lag) = followers(facts, "proxy").find_map(|lease| {
         let name = lease.name().strip_prefix("trireme-proxy-")?;
-        let is_well = facts.find("Node", "", name).is_some_and(|node| node::silent(facts, node).is_none());
-        if is_well { Some((lease, name, lag(facts, lease, &wanted)?)) } else { None }
+        let is_healthy = facts.find("Node", "", name).is_some_and(|node| node::silent(facts, node).is_none());
+        if is_healthy { Some((lease, name, lag(facts, lease, &wanted)?)) } else { None }
     })?;
     let what = format!("the rules of {service} may be missing there, or lead to Pods that are gone");
     Some(late(
@@ -33,11 +33,11 @@ pub(super) fn proxies(facts: &Facts, service: &Object) -> Option<Answer> {
     ))
 }
 
-/// The name of the Service resolves.
+/// Checks that the Service's name resolves.
 pub(super) fn names(facts: &Facts, service: &Object) -> Option<Answer> {
     let mut servers = followers(facts, "dns").map(|lease| (lease, lag(facts, lease, &[service])));
     if let Some((lease, first)) = servers.next() {
-        // One that is well is enough.
+        // One healthy server is enough.
         let lag = first.filter(|_| servers.all(|(_, lag)| lag.is_some()))?;
         let what = format!("the name {}.{}.svc may not resolve", service.name(), service.namespace());
         return Some(late(Component::Dns, ["DnsSilent", "DnsBehind"], "cluster DNS", &what, lease, lag));

@@ -55,3 +55,9 @@ cases:
     metadata: {name: web, namespace: default, uid: s}
     spec: {type: LoadBalancer, ports: [{port: 80}]}
     status: {loadBalancer: {ingress: [{ip: 10.0.0.1, ports: [{port: 80, protocol: TCP}]}]}}
+- about: the cloud-controller has stopped
+  why: Service/default/web
+  answer: cloud-controller LoadBalancerPending
+  says: [is not running]
+  objects:
+  - {kind: Lease, metadata: {name: trireme-cloud-controller-0, namespace: kube-system, uid: l}, spec: {holderIdentity: gone, leaseDurationSeconds: 15, renewTime: "2026-01-01T00:50:00.000000Z"}}
