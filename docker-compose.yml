@@ -430,9 +430,11 @@ services:
       - --pool=${TRIREME_NETWORK:-10.87}.255.0/27
       - --resources-endpoint=https://balancer:6444
       - --instances-dir=/instances
+      - --kubelet-dir=/var/lib/kubelet
       - --registry-hosts=/etc/containerd/certs.d
       - --set=local-path.default-storage-class=${TRIREME_DEFAULT_STORAGE_CLASS:-true}
       - --set=network.cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
+      - --set=proxy.proxy-mode=${TRIREME_PROXY_MODE:-nftables}
       - --set=proxy.cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
       # The balancer reaches node ports at the address that Docker assigned.
       - --set=proxy.nodeport-addresses=${TRIREME_NETWORK:-10.87}.0.0/17,${TRIREME_NETWORK:-10.87}.255.0/27

@@ -108,6 +108,7 @@ fn generate(options: &Options) -> anyhow::Result<()> {
         Identity::scheduler(),
         Identity::controllers(),
         Identity::proxy(),
+        Identity::network(),
         Identity::dns(),
         Identity::local_path(),
         Identity::metrics_server(),

@@ -32,7 +32,7 @@ const SHARES: &[(&str, &[&str])] = &[
     ("cloud-controller", &["ca.crt", "cloud-controller*", "database-password"]),
     ("recorder", &["ca.crt", "front-proxy-ca.crt", "recorder*", "database-password"]),
     ("postgres", &["postgres.*", "database-password"]),
-    ("node", &["ca.crt", "kubelet-*", "local-path.*", "proxy.*"]),
+    ("node", &["ca.crt", "kubelet-*", "local-path.*", "network.*", "proxy.*"]),
     ("cli", &["cli.kubeconfig"]),
 ];
 
@@ -155,6 +155,7 @@ mod tests {
             ("scheduler", "scheduler.kubeconfig"),
             ("node", "kubelet-node-2-server.crt"),
             ("node", "proxy.kubeconfig"),
+            ("node", "network.kubeconfig"),
             ("node", "local-path.kubeconfig"),
             ("metrics-server", "metrics-server-serving.key"),
             ("apiserver", "audit-webhook.kubeconfig"),

@@ -210,7 +210,7 @@ fn left_running(folder: &Path) -> Option<String> {
     Some(format!("{count} {are} still running; stop {them} with `trireme down{}`", options::state_flag(&state)))
 }
 
-/// What the instance was, with what the command line adds to it. `holder` says who has this machine's network.
+/// The stored instance, updated from the command line. The file `holder` names the cluster that uses the host's network.
 fn instance(state: &State, options: &Options, on_node: bool, holder: &Path) -> anyhow::Result<Instance> {
     let known = state.instance()?.map(|known| Instance { id: state.id(), ..known });
     let store_members = match (&known, options.store_members) {
@@ -302,7 +302,7 @@ fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyh
     if has(Part::Scheduler) {
         processes.push(plan.scheduler()?);
     }
-    // Only Pods ask it, and there are none without nodes.
+    // Only Pods query it, and there are none without nodes.
     if has(Part::Dns) && !plan.instance.nodes.is_empty() {
         processes.push(plan.dns()?);
     }
@@ -325,8 +325,8 @@ fn superfluous(running: Vec<String>, wanted: &[Process]) -> Vec<String> {
     running.into_iter().filter(|name| service(name) == "controllers" && !is_wanted(name)).collect()
 }
 
-/// Starts everything that does not run, and anew what runs with other flags or of another build. Nothing is held up for
-/// what it needs, but for kubelets, which refuse a runtime that does not answer.
+/// Starts the stopped processes, and restarts those whose flags or binary changed. Only kubelets are delayed, because they
+/// exit if their runtime is unavailable.
 async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
     let changed: Vec<_> = processes.iter().filter_map(|p| Some((&p.name, p.changed(state)?))).collect();
     for stage in stages(&changed.iter().map(|(name, _)| (*name).clone()).collect::<Vec<_>>()) {

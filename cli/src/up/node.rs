@@ -1,9 +1,10 @@
-//! The nodes of an instance: their folders, ports and network on this machine.
+//! A local cluster's nodes: their directories, ports and network.
 
 use std::{net::Ipv4Addr, path::PathBuf};
 
 use trireme_cloud_controller::inventory;
 use trireme_pki::{AuthorityName, Identity};
+use trireme_proxy::Mode as ProxyMode;
 
 use super::services::Plan;
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
     state::State,
 };
 
-/// What removes all that network agent and proxy of node 1 made: programs and their arguments.
+/// The commands that remove the network and the rules of node 1's network agent and proxy.
 pub(crate) fn cleanups(state: &State, id: &str) -> [(&'static str, Vec<String>); 2] {
     let cleanup = |arguments: Vec<String>| arguments.into_iter().chain(["--cleanup".to_owned()]).collect();
     [("trireme-network", cleanup(network_flags(&state.node(1), id))), ("trireme-proxy", cleanup(proxy_flags(id)))]
@@ -43,7 +44,7 @@ impl<'a> Node<'a> {
         self.plan.state.run().join(format!("containerd-{}.sock", self.n))
     }
 
-    /// One of its processes: named after the node, in its network.
+    /// Names a process after the node, and runs it in the node's network namespace.
     fn inside(&self, mut process: Process) -> Process {
         let shares = self.plan.instance.nodes.get(&self.n).copied().unwrap_or_default();
         process.namespace = (!shares).then(|| self.plan.instance.namespace(self.n));
@@ -60,6 +61,7 @@ impl<'a> Node<'a> {
         let (name, address, host) = (self.name(), self.address(), instance.host_address());
         Ok(Parts {
             folder: state.node(self.n),
+            kubelet_dir: state.node(self.n).join("kubelet"),
             socket: self.socket(),
             programs: self.plan.programs.clone(),
             instance: instance.id.clone(),
@@ -78,6 +80,7 @@ impl<'a> Node<'a> {
             common: self.plan.common(),
             kubelet_client: self.plan.client(&Identity::kubelet(&name), host)?,
             proxy_client: self.plan.client(&Identity::proxy(), host)?,
+            network_client: self.plan.client(&Identity::network(), host)?,
             local_path_client: self.plan.client(&Identity::local_path(), host)?,
             serving: pki.issue(&Identity::kubelet_server(&name, &[address.to_string()]))?,
             authority: pki.authority_file(AuthorityName::Cluster),
@@ -86,7 +89,7 @@ impl<'a> Node<'a> {
         })
     }
 
-    /// Writes containerd's configuration; gives back its process.
+    /// Writes containerd's configuration and returns its process.
     pub(crate) fn containerd(&self) -> anyhow::Result<Process> {
         Ok(self.inside(self.parts()?.containerd()?))
     }
@@ -117,7 +120,13 @@ impl<'a> Node<'a> {
         Ok(self.inside(provisioner))
     }
 
-    pub(crate) fn proxy(&self) -> anyhow::Result<Process> {
-        Ok(self.inside(self.parts()?.proxy()))
+    pub(crate) fn proxy(&self, mode: ProxyMode) -> anyhow::Result<Process> {
+        let mut proxy = self.parts()?.proxy();
+        proxy.arguments.push(format!("--proxy-mode={mode}"));
+        if mode == ProxyMode::Iptables {
+            // This mode's default would open the node ports on every interface of the user's machine.
+            proxy.arguments.push("--nodeport-addresses=primary".to_owned());
+        }
+        Ok(self.inside(proxy))
     }
 }

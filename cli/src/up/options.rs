@@ -41,6 +41,9 @@ pub(crate) struct Options {
     /// OTLP/gRPC endpoint for traces, such as `http://127.0.0.1:4317`.
     #[arg(long, value_name = "URL", value_parser = endpoint)]
     pub(crate) otlp: Option<String>,
+    /// How the nodes' proxies implement Services. Changing it removes the other mode's rules.
+    #[arg(long, value_name = "MODE", value_enum, default_value_t)]
+    pub(crate) proxy_mode: trireme_proxy::Mode,
     /// Set a flag of a service, such as controllers.node-monitor-grace-period=20s. Repeatable.
     #[arg(long, value_name = "SERVICE.FLAG=VALUE")]
     pub(crate) set: Vec<Setting>,

@@ -1,0 +1,98 @@
+//! A NetworkPolicy from its apply to the packets, on two nodes whose proxies run in iptables mode.
+
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use trireme_testkit::{Cluster, Collector, Options, poll, program};
+
+use crate::support::{Ending, LONG, ready_pods};
+
+/// Lets only Pods with the label `access=web` connect to `app=web`, and those only to the DNS.
+const POLICY: &str = include_str!("../../examples/network-policy/web.yaml");
+/// A request that has no response after this long counts as blocked.
+const SILENCE: Duration = Duration::from_secs(2);
+
+#[test]
+fn a_policy_is_enforced_traced_and_explained() -> anyhow::Result<()> {
+    let collector = Collector::start()?;
+    let cluster = Cluster::up(Options::new(&format!("--nodes 2 --proxy-mode iptables --otlp {}", collector.url())))?;
+    let log = cluster.log("proxy-2");
+    ensure!(log.contains("iptables"), "{log}");
+
+    cluster.apply(POLICY)?;
+    poll::until("the policy's trace reaches both agents", LONG, || is_traced(&collector))?;
+    for (name, node) in [("web", "node-1"), ("near", "node-1"), ("far", "node-2")] {
+        cluster.apply(&pod(name, node).to_string())?;
+    }
+    cluster.kubectl("expose pod web --port=80 --target-port=8080")?.ok()?;
+    // The readiness probes pass although the policy admits no client.
+    ready_pods(&cluster, "app", 3)?;
+
+    let answer = poll::until("why blames the policy", LONG, || why(&cluster, "BlockedByNetworkPolicy"))?;
+    ensure!(answer.contains("NetworkPolicy default/web"), "{answer}");
+    poll::until("the isolated Pod resolves names", LONG, || cluster.kubectl("exec web -- /echo resolve web")?.ok())?;
+    ensure!(!reaches(&cluster, "far", SILENCE)?, "the policy does not apply across nodes");
+
+    cluster.kubectl("label pod far access=web")?.ok()?;
+    wait_until_reached(&cluster, "far")?;
+    ensure!(!reaches(&cluster, "near", SILENCE)?, "the policy does not apply within a node");
+    let answer = poll::until("why finds no fault", LONG, || why(&cluster, "Healthy"))?;
+    ensure!(answer.contains("those from near are blocked by NetworkPolicy default/web"), "{answer}");
+
+    cluster.kubectl("delete networkpolicy web")?.ok()?;
+    wait_until_reached(&cluster, "near")
+}
+
+fn pod(name: &str, node: &str) -> Value {
+    let probe = json!({"httpGet": {"path": "/readyz", "port": 8080}, "periodSeconds": 1});
+    json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": name, "labels": {"app": name}},
+        "spec": {
+            "nodeName": node,
+            "containers": [{"name": "echo", "image": "trireme.local/echo:1", "readinessProbe": probe}],
+        },
+    })
+}
+
+fn is_traced(collector: &Collector) -> anyhow::Result<()> {
+    let spans = collector.spans();
+    let create = spans.iter().find(|span| span.name.starts_with("POST") && span.name.ends_with("/networkpolicies"));
+    let trace = collector.trace(&create.context("the API server's span is missing")?.trace);
+    let syncs = trace.iter().filter(|span| span.service == "network" && span.name == "sync network policies").count();
+    ensure!(syncs >= 2, "{syncs} agents are in the trace");
+    Ok(())
+}
+
+/// Whether a request from a Pod to the Service succeeds within `timeout`.
+fn reaches(cluster: &Cluster, client: &str, timeout: Duration) -> anyhow::Result<bool> {
+    let mut exec = cluster.kubectl_command(&["exec", client, "--", "/echo", "get", "web/"]);
+    let mut exec = Ending(exec.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
+    let deadline = Instant::now() + timeout;
+    while Instant::now() < deadline {
+        if let Some(status) = exec.0.try_wait()? {
+            return Ok(status.success());
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    Ok(false)
+}
+
+fn wait_until_reached(cluster: &Cluster, client: &str) -> anyhow::Result<()> {
+    poll::until(&format!("{client} reaches the Service"), LONG, || {
+        ensure!(reaches(cluster, client, LONG / 4)?, "no response");
+        Ok(())
+    })
+}
+
+/// The answer of `trireme why service/web`, if it has this reason.
+fn why(cluster: &Cluster, reason: &str) -> anyhow::Result<String> {
+    let mut why = Command::new(program()?);
+    let output = why.env("KUBECONFIG", cluster.kubeconfig()).args(["why", "service/web", "-o", "json"]).output()?;
+    let answer: Value = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+    ensure!(answer["reason"] == reason, "{answer}");
+    Ok(answer.to_string())
+}
