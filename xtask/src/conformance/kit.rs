@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// How long the registry may take until it serves.
-const PATIENCE: Duration = Duration::from_secs(20);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What `build-images.sh` runs, with the Debian packages.
 const IMAGE_TOOLS: &[(&str, &str)] =
@@ -75,13 +75,13 @@ impl Kit {
         registry.arg(&program).arg(&self.folder).arg(address.to_string()).arg(at.port().to_string());
         let process = registry.stdin(Stdio::null()).spawn().with_context(|| program.display().to_string())?;
         let mut registry = Registry { process, url: format!("http://{at}") };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + STARTUP_TIMEOUT;
         while TcpStream::connect(at).is_err() {
             if let Some(status) = registry.process.try_wait()? {
                 bail!("{}: {status}", program.display());
             }
             if Instant::now() >= deadline {
-                bail!("{} does not serve after {} s", program.display(), PATIENCE.as_secs());
+                bail!("{} does not serve after {} s", program.display(), STARTUP_TIMEOUT.as_secs());
             }
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -96,7 +96,7 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Writes into a folder of containerd's what makes it ask this registry for the images of `host`.
+    /// Configures containerd, in its `hosts` directory, to pull the images of `host` from this registry.
     pub(crate) fn stand_in_for(&self, host: &str, hosts: &Path) -> anyhow::Result<()> {
         let folder = hosts.join(host);
         fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
@@ -108,7 +108,7 @@ impl Registry {
 
 impl Drop for Registry {
     fn drop(&mut self) {
-        // One that ended by itself has nothing left to end.
+        // The process may have exited already.
         let _gone = self.process.kill();
         let _reaped = self.process.wait();
     }

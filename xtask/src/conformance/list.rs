@@ -13,7 +13,7 @@ use crate::paths;
 /// What a quick test takes at most with real Kubernetes, in seconds.
 const QUICK: f64 = 30.0;
 
-/// A test, as `tests/conformance/tests.tsv` tells it.
+/// A row of `tests/conformance/tests.tsv`.
 #[derive(Debug)]
 pub(crate) struct Test {
     /// The whole name, with its tags.
@@ -32,7 +32,7 @@ impl Test {
         Some(Self { name: name.to_owned(), seconds: seconds.parse().ok()?, needs })
     }
 
-    /// Whose it is: `sig-cli`.
+    /// Its SIG, such as `sig-cli`.
     pub(crate) fn group(&self) -> &str {
         self.name.strip_prefix('[').and_then(|rest| rest.split_once(']')).map_or("", |(group, _)| group)
     }
@@ -61,15 +61,15 @@ pub(crate) fn all() -> anyhow::Result<Vec<Test>> {
     text.lines().skip(1).map(line).collect()
 }
 
-/// The tests of the same binary that are not conformance tests, from `extended.txt`.
-pub(crate) fn extended() -> anyhow::Result<Vec<Test>> {
-    let file = paths::root().join("tests/conformance/extended.txt");
+/// Tests of the same binary that are not conformance tests, from `tests/conformance/NAME.txt`.
+pub(crate) fn named(name: &str) -> anyhow::Result<Vec<Test>> {
+    let file = paths::root().join(format!("tests/conformance/{name}.txt"));
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     let test = |name: &str| Test { name: name.to_owned(), seconds: f64::INFINITY, needs: vec!["nodes".to_owned()] };
     Ok(text.lines().map(test).collect())
 }
 
-/// What did not pass, and how many did of each group.
+/// Lists the tests that did not pass, and the pass count of each group.
 pub(crate) fn table(run: &[&Test], passed: &BTreeSet<String>) -> String {
     let mut groups: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     let mut text = String::new();

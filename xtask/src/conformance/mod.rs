@@ -35,6 +35,12 @@ pub(crate) struct Options {
     /// outside a disposable machine run only sig-apps.
     #[arg(long, conflicts_with = "quick", requires = "groups")]
     extended: bool,
+    /// Run upstream's NetworkPolicy tests for TCP and UDP, which are listed in `netpol.txt`.
+    #[arg(long, conflicts_with_all = ["quick", "extended"])]
+    netpol: bool,
+    /// The proxy mode of the nodes.
+    #[arg(long, value_name = "MODE", value_parser = ["nftables", "iptables"])]
+    proxy_mode: Option<String>,
     /// Run only the tests whose names contain this text. Repeatable.
     #[arg(long, value_name = "TEXT")]
     filter: Vec<String>,
@@ -47,6 +53,11 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// The name of the chosen list and of its pass list; `None` for the conformance tests.
+    fn other_list(&self) -> Option<&'static str> {
+        self.extended.then_some("extended").or(self.netpol.then_some("netpol"))
+    }
+
     fn wants(&self, test: &Test) -> bool {
         (self.groups.is_empty() || self.groups.iter().any(|group| group == test.group()))
             && (!self.quick || test.is_quick())
@@ -70,7 +81,7 @@ impl Options {
 
 /// `cargo xtask conformance`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let all = if options.extended { list::extended()? } else { list::all()? };
+    let all = options.other_list().map_or_else(list::all, list::named)?;
     let tests = options.select(&all)?;
     setup::require(!need_nodes(&tests) || host::is_root(), "tests with nodes need root; try --quick")?;
     prepare_quick()?;
@@ -102,18 +113,15 @@ fn need_nodes(tests: &[&Test]) -> bool {
 fn execute(tests: &[&Test], options: &Options) -> anyhow::Result<()> {
     let kit = &Kit::in_cache();
     let nodes = need_nodes(tests).then(|| Nodes::prepare(kit)).transpose()?;
-    let arguments = nodes.as_ref().map_or_else(|| vec!["--nodes=0".to_owned()], Nodes::arguments);
+    let mut arguments = nodes.as_ref().map_or_else(|| vec!["--nodes=0".to_owned()], Nodes::arguments);
+    arguments.extend(options.proxy_mode.iter().map(|mode| format!("--proxy-mode={mode}")));
     let cluster = Cluster::up(arguments)?;
     let _registry = nodes.map(|nodes| nodes.serve(&cluster)).transpose()?;
     let suite = Suite { kit, kubeconfig: cluster.kubeconfig(), output: paths::target().join("conformance") };
 
-    let passed = suite.run(if options.extended { "extended" } else { "tests" }, tests, options.processes)?;
+    let passed = suite.run(options.other_list().unwrap_or("tests"), tests, options.processes)?;
     print!("{}", list::table(tests, &passed));
     let results = tests.iter().map(|test| (test.name.clone(), passed.contains(&test.name))).collect();
-    let list = paths::root().join("tests/conformance").join(if options.extended {
-        "extended.ledger"
-    } else {
-        "passed.ledger"
-    });
+    let list = paths::root().join(format!("tests/conformance/{}.ledger", options.other_list().unwrap_or("passed")));
     pass_list::check(&list, &results, options.coverage(), options.update)
 }

@@ -7,13 +7,13 @@ use anyhow::{Context as _, bail};
 use super::kit::{Kit, Registry};
 use crate::cluster::Cluster;
 
-/// Nodes that are to be: where their containerd looks for registries.
+/// The nodes' configuration, before the cluster starts.
 pub(crate) struct Nodes<'a> {
     kit: &'a Kit,
     hosts: tempfile::TempDir,
 }
 
-/// What nodes need while tests run.
+/// Keeps the registry and its configuration alive while the tests run.
 pub(crate) struct Served {
     _registry: Registry,
     _hosts: tempfile::TempDir,
@@ -24,7 +24,7 @@ impl<'a> Nodes<'a> {
         Ok(Self { kit, hosts: tempfile::tempdir()? })
     }
 
-    /// What `trireme up` is told.
+    /// The arguments of `trireme up`.
     pub(crate) fn arguments(&self) -> Vec<String> {
         vec![
             "--nodes=2".to_owned(),

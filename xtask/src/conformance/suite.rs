@@ -27,14 +27,14 @@ pub(crate) struct Suite<'a> {
 }
 
 impl Suite<'_> {
-    /// Runs the tests, `processes` side by side and after them one by one those that bear no others beside them. Gives back the
-    /// names of those that passed. Log and report lie under the name of this run.
+    /// Runs the tests in `processes` parallel processes, and then the serial ones. Returns the names of those that passed.
+    /// The log and the report go into the directory `name`.
     ///
     /// # Errors
     /// The programs end without a report.
     pub(crate) fn run(&self, name: &str, tests: &[&Test], processes: u8) -> anyhow::Result<BTreeSet<String>> {
         let folder = self.output.join(name);
-        // A report of the last time would be taken for this one's.
+        // The previous run's report must not be mistaken for this one's.
         match fs::remove_dir_all(&folder) {
             Err(error) if error.kind() != ErrorKind::NotFound => bail!("{}: {error}", folder.display()),
             _ => {}
@@ -75,8 +75,7 @@ fn regex_escape(name: &str) -> String {
     name.chars().flat_map(|c| (!c.is_alphanumeric() && c.is_ascii()).then_some('\\').into_iter().chain([c])).collect()
 }
 
-/// The tests of a report that ran to an end, and the first words of why one failed. Also what fails before the first test is
-/// told, by what it is instead of a name.
+/// The result of each test that ran, with the start of its failure message. A failed setup step is listed by its type.
 fn results(report: &Value) -> Vec<(String, Result<(), String>)> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut results = Vec::new();
