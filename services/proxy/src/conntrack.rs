@@ -1,5 +1,7 @@
-//! UDP has no connections, so the kernel keeps sending a client's packets to where its first one went, even when that
-//! endpoint is gone, or to nowhere when the Service had no endpoint then. Such entries are removed.
+//! Removes stale UDP conntrack entries.
+//!
+//! A UDP flow never closes, so the kernel keeps translating it as it did its first packet: to an endpoint that is gone, or not
+//! at all if the Service had no endpoint then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -26,7 +28,7 @@ pub struct UdpServices {
 }
 
 impl UdpServices {
-    /// Of these service ports.
+    /// Collects the UDP ports among `ports`.
     #[must_use]
     pub fn new(ports: &[ServicePort], node: &NodeView) -> Self {
         let mut addresses: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
@@ -44,7 +46,7 @@ impl UdpServices {
         Self { addresses }
     }
 
-    /// There is none.
+    /// Whether no Service has a UDP port.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.addresses.is_empty()
@@ -77,7 +79,7 @@ pub async fn clean(services: &UdpServices) -> Result<usize, Error> {
         let ((source, sport), (destination, dport)) = (flow.source, flow.destination);
         let (source, sport) = (source.to_string(), sport.to_string());
         let (destination, dport) = (destination.to_string(), dport.to_string());
-        // One that has ended meanwhile is no error.
+        // The entry may have expired in the meantime.
         let delete = ["-D", "-p", "udp", "-s", &source, "-d", &destination, "--sport", &sport, "--dport", &dport];
         if let Err(error) = run(&delete).await {
             tracing::debug!(%error, ?flow, "failed to remove a stale conntrack entry");

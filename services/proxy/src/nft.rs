@@ -15,7 +15,7 @@ pub async fn transaction(script: &str) -> Result<(), Error> {
     run(&["-f", "-"], script).await.map(drop)
 }
 
-/// The table as the kernel has it, without what packets change in it (counters, and sets that packets fill).
+/// Lists the table without the state that traffic changes: counters and the elements of dynamic sets.
 ///
 /// # Errors
 /// When there is no such table, or nft can't be run.
@@ -88,7 +88,7 @@ pub struct Monitor {
 /// An event of the [`Monitor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// A transaction touched our table.
+    /// A transaction touched the table.
     Transaction,
     /// The monitor has stopped, or has missed transactions.
     Lost,
@@ -112,7 +112,7 @@ impl Monitor {
         Ok(Self { lines: BufReader::new(stdout).lines(), _child: child, touched: false, table: table.to_owned() })
     }
 
-    /// The next thing seen. Cancel-safe.
+    /// Waits for the next event. Cancel-safe.
     pub async fn next(&mut self) -> Seen {
         loop {
             let line = match self.lines.next_line().await {

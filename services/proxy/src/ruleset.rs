@@ -1,4 +1,4 @@
-//! A table's content, and the scripts that make it: whole, or as the difference to what is there.
+//! An nftables table's contents, and the scripts that write them in full or as a difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -31,7 +31,7 @@ impl Ruleset {
     }
 }
 
-/// A script that makes the table anew with `base` and `wanted`, in one transaction: no packet sees it half made.
+/// A script that replaces the table with `base` and `wanted` atomically.
 #[must_use]
 pub fn rewrite(table: &str, base: &[String], wanted: &Ruleset) -> String {
     // Adding before deleting: deleting a table that is not there would fail.
@@ -43,14 +43,14 @@ pub fn rewrite(table: &str, base: &[String], wanted: &Ruleset) -> String {
     script
 }
 
-/// A script that makes `wanted` of a table that holds `present`; empty if they are the same.
+/// A script that turns `present` into `wanted`; empty if they are equal.
 #[must_use]
 pub fn update(table: &str, present: &Ruleset, wanted: &Ruleset) -> String {
     let mut script = String::new();
     for (name, definition) in wanted.dynamic_sets.iter().filter(|(name, _)| !present.dynamic_sets.contains_key(*name)) {
         let _ = writeln!(script, "add set ip {table} {name} {definition}");
     }
-    // All chains before any rule, for rules jump to them.
+    // Chains must exist before rules can jump to them.
     let changed: Vec<_> =
         wanted.chains.iter().filter(|(name, rules)| present.chains.get(*name) != Some(rules)).collect();
     for (name, _) in &changed {
@@ -67,12 +67,12 @@ pub fn update(table: &str, present: &Ruleset, wanted: &Ruleset) -> String {
     for container in containers {
         let old = present.elements.get(container).unwrap_or(&empty);
         let new = wanted.elements.get(container).unwrap_or(&empty);
-        let gone = old.iter().filter(|(key, verdict)| new.get(*key) != Some(verdict));
-        elements(&mut script, "delete", table, container, gone);
-        let come = new.iter().filter(|(key, verdict)| old.get(*key) != Some(verdict));
-        elements(&mut script, "add", table, container, come);
+        let removed = old.iter().filter(|(key, verdict)| new.get(*key) != Some(verdict));
+        elements(&mut script, "delete", table, container, removed);
+        let added = new.iter().filter(|(key, verdict)| old.get(*key) != Some(verdict));
+        elements(&mut script, "add", table, container, added);
     }
-    // By now nothing refers to what is no longer wanted, except chains among themselves.
+    // Obsolete chains may still refer to each other, so all are flushed before any is deleted.
     let unwanted: Vec<_> = present.chains.keys().filter(|name| !wanted.chains.contains_key(*name)).collect();
     for name in &unwanted {
         let _ = writeln!(script, "flush chain ip {table} {name}");

@@ -1,4 +1,4 @@
-//! What the planner sees of Services and EndpointSlices: one entry per service port, with its endpoints.
+//! The planner's view of Services and EndpointSlices: one entry per service port, with its endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,10 +13,10 @@ use trireme_machinery::cidr::Cidr;
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
 /// Label of an EndpointSlice that names its Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
-/// Taint of a node that is about to go.
+/// The cluster autoscaler's taint on a node that it is about to delete.
 const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
 
-/// A transport protocol, in nft's word.
+/// A transport protocol. It displays as nft and iptables spell it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
     /// TCP.
@@ -48,7 +48,7 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// What a service port is known by.
+/// Identifies a service port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PortName {
     /// The Service's namespace.
@@ -70,21 +70,21 @@ pub struct ServicePort {
     pub cluster_ip: Ipv4Addr,
     /// The port at all of the Service's addresses.
     pub port: u16,
-    /// The port at the nodes.
+    /// Its node port.
     pub node_port: Option<u16>,
     /// Other addresses of the Service.
     pub external_ips: Vec<Ipv4Addr>,
     /// Its load balancers' addresses.
     pub load_balancer_ips: Vec<Ipv4Addr>,
-    /// Who may come through the load balancer; everybody if empty.
+    /// The clients that may use the load balancer; all if empty.
     pub source_ranges: Vec<Cidr>,
-    /// How many seconds a client stays with its endpoint.
+    /// The timeout of ClientIP session affinity.
     pub affinity_seconds: Option<u32>,
-    /// Traffic from inside goes to this node's endpoints only.
+    /// `internalTrafficPolicy: Local`.
     pub internal_local: bool,
-    /// Traffic from outside goes to this node's endpoints only.
+    /// `externalTrafficPolicy: Local`.
     pub external_local: bool,
-    /// Where it goes.
+    /// Its endpoints, by address and port.
     pub endpoints: BTreeMap<(Ipv4Addr, u16), Endpoint>,
 }
 
@@ -93,17 +93,17 @@ pub struct ServicePort {
 pub struct Endpoint {
     /// It takes new connections.
     pub ready: bool,
-    /// It answers, though it may be about to go.
+    /// It can handle traffic, even if it is terminating.
     pub serving: bool,
-    /// It is about to go.
+    /// Its Pod is terminating.
     pub terminating: bool,
     /// It is on this node.
     pub local: bool,
-    /// The zones it is meant for; none: no hint.
+    /// Its zone hints, if any.
     pub zones: BTreeSet<String>,
 }
 
-/// What matters of this node.
+/// The parts of this Node that the rules depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeView {
     /// Its name.
@@ -117,13 +117,13 @@ pub struct NodeView {
 }
 
 impl NodeView {
-    /// Of a node of this name that is perhaps not registered yet.
+    /// `node` is `None` until the node has registered.
     #[must_use]
     pub fn new(name: &str, node: Option<&Node>) -> Self {
         let meta = node.map(|node| &node.metadata);
         let status = node.and_then(|node| node.status.as_ref());
         let spec = node.and_then(|node| node.spec.as_ref());
-        let going = meta.is_some_and(|meta| meta.deletion_timestamp.is_some())
+        let is_leaving = meta.is_some_and(|meta| meta.deletion_timestamp.is_some())
             || spec.into_iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == TO_BE_DELETED);
         let mut addresses: Vec<Ipv4Addr> = status
             .into_iter()
@@ -137,7 +137,7 @@ impl NodeView {
             name: name.to_owned(),
             addresses,
             zone: meta.and_then(|meta| meta.labels.as_ref()?.get("topology.kubernetes.io/zone").cloned()),
-            eligible: !going,
+            eligible: !is_leaving,
         }
     }
 }
@@ -167,7 +167,7 @@ fn ports_of(service: &Service) -> Vec<ServicePort> {
         config.and_then(|client| u32::try_from(client.timeout_seconds?).ok()).unwrap_or(10_800)
     });
     let balancers = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    let made = |port: &ApiPort| {
+    let service_port = |port: &ApiPort| {
         Some(ServicePort {
             name: PortName {
                 namespace: service.metadata.namespace.clone().unwrap_or_default(),
@@ -197,7 +197,7 @@ fn ports_of(service: &Service) -> Vec<ServicePort> {
             endpoints: BTreeMap::new(),
         })
     };
-    spec.ports.iter().flatten().filter_map(made).collect()
+    spec.ports.iter().flatten().filter_map(service_port).collect()
 }
 
 fn add_endpoints(ports: &mut BTreeMap<PortName, ServicePort>, slice: &EndpointSlice, node: &NodeView) {
@@ -216,11 +216,11 @@ fn add_endpoints(ports: &mut BTreeMap<PortName, ServicePort>, slice: &EndpointSl
         };
         let Some(entry) = ports.get_mut(&name) else { continue };
         for endpoint in slice.endpoints.iter().flatten() {
-            // The addresses of one endpoint are the same Pod's; the first one stands for it.
+            // All addresses of an endpoint belong to one Pod, so only the first is used.
             let Some(ip) = endpoint.addresses.first().and_then(|ip| ip.parse().ok()) else { continue };
             let conditions = endpoint.conditions.clone().unwrap_or_default();
             let ready = conditions.ready.unwrap_or(true);
-            let made = Endpoint {
+            let seen = Endpoint {
                 ready,
                 serving: conditions.serving.unwrap_or(ready),
                 terminating: conditions.terminating.unwrap_or(false),
@@ -232,10 +232,10 @@ fn add_endpoints(ports: &mut BTreeMap<PortName, ServicePort>, slice: &EndpointSl
                     .map(|zone| zone.name.clone())
                     .collect(),
             };
-            // Two slices may hold the same endpoint while it moves between them: ready in one is ready.
+            // Two slices may hold the same endpoint while it moves between them; the ready copy wins.
             let known = entry.endpoints.entry((ip, number)).or_default();
-            if !known.ready || made.ready {
-                *known = made;
+            if !known.ready || seen.ready {
+                *known = seen;
             }
         }
     }

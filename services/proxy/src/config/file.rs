@@ -23,7 +23,7 @@ const READ: [&str; 11] = [
     "nftables",
     "clusterCIDR",
     "nodePortAddresses",
-    // Upstream takes the node's family of addresses from it, and there is one here.
+    // kube-proxy derives the primary IP family from it, which is always IPv4 here.
     "bindAddress",
 ];
 
@@ -72,7 +72,7 @@ impl Args {
         let text = std::fs::read_to_string(&path).map_err(|error| wrong(error.to_string()))?;
         let all: Value = serde_saphyr::from_str(&text).map_err(|error| wrong(error.to_string()))?;
         if all.get("kind").is_none() {
-            // The harness has read it: it holds flags.
+            // A file without a kind holds flags, which the harness has already read.
             return Ok(self);
         }
         let file: File = serde_json::from_value(all.clone()).map_err(|error| wrong(error.to_string()))?;
@@ -81,10 +81,10 @@ impl Args {
             return Err(wrong(format!("a KubeProxyConfiguration is wanted, not {version} {kind}")));
         }
         let fields = all.as_object().into_iter().flatten();
-        // That is how Pods are told from others here.
-        let is_so = |name: &str, value: &Value| name == "detectLocalMode" && value == "ClusterCIDR";
+        // The proxy always detects Pod traffic in this way.
+        let is_implied = |name: &str, value: &Value| name == "detectLocalMode" && value == "ClusterCIDR";
         let unread = fields
-            .filter(|(name, value)| !READ.contains(&name.as_str()) && !says_nothing(value) && !is_so(name, value));
+            .filter(|(name, value)| !READ.contains(&name.as_str()) && !is_unset(value) && !is_implied(name, value));
         self.unread = unread.map(|(name, _)| name.clone()).collect();
         self.take(file).map_err(wrong)?;
         Ok(self)
@@ -120,7 +120,7 @@ impl Args {
     }
 }
 
-/// Nothing and zero stand for the default.
+/// An empty or zero duration selects the default.
 fn duration(text: &str) -> Result<Option<Duration>, String> {
     if text.is_empty() {
         return Ok(None);
@@ -128,15 +128,15 @@ fn duration(text: &str) -> Result<Option<Duration>, String> {
     Ok(Some(parse_duration(text)?).filter(|duration| !duration.is_zero()))
 }
 
-/// Whether a field is as Kubernetes writes one that was left out.
-fn says_nothing(value: &Value) -> bool {
+/// Whether a field has the zero value that Kubernetes writes for an omitted one.
+fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::Bool(true) => false,
         Value::Number(number) => number.as_f64() == Some(0.0),
         Value::String(text) => matches!(text.as_str(), "" | "0" | "0s"),
-        Value::Array(items) => items.iter().all(says_nothing),
-        Value::Object(fields) => fields.values().all(says_nothing),
+        Value::Array(items) => items.iter().all(is_unset),
+        Value::Object(fields) => fields.values().all(is_unset),
     }
 }
 
