@@ -79,6 +79,8 @@ fn disk_pressure_collects_garbage_then_evicts_by_priority_and_rejects_new_pods()
         ensure!(!images.contains("trireme.local/echo:1") && images.contains("trireme.local/pause:1"), "{images}");
         Ok(())
     })?;
+    let events = cluster.kubectl("events --for=node/node-1 --types=Warning")?.ok()?;
+    assert!(events.contains("Attempting to reclaim ephemeral-storage"), "{events}");
     let metrics = cluster.kubectl("get --raw /api/v1/nodes/node-1/proxy/metrics")?.ok()?;
     assert!(metrics.contains("kubelet_evictions{eviction_signal=\"imagefs.available\"} 2"), "{metrics}");
     Ok(())

@@ -77,7 +77,11 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     node_setup::check_machine(&config)?;
     node_setup::configure_process(&config);
     let cri = Cri::wait_for(&config.runtime_endpoint, RUNTIME_TIMEOUT).await?;
-    tracing::info!(runtime = cri.identity().name, version = cri.identity().version, "connected to the container runtime");
+    tracing::info!(
+        runtime = cri.identity().name,
+        version = cri.identity().version,
+        "connected to the container runtime"
+    );
     let volumes = VolumeRoot::open(&config.root_dir)?;
     volumes::make_closed(&config.pod_log_dir)?;
     if let Some(links) = config.container_log_links.clone()

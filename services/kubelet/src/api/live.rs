@@ -226,6 +226,7 @@ impl Events for Live {
 
     fn node(&self, warning: bool, reason: &'static str, message: String) {
         let object = ObjectReference {
+            api_version: Some("v1".into()),
             kind: Some("Node".into()),
             name: Some(self.node.clone()),
             uid: Some(self.node.clone()),
