@@ -63,3 +63,5 @@ vm run trireme up --nodes 2
 for node in node-1 node-2; do poll kubectl exec "on-$node" -- sh -c : 2>/dev/null; done
 vm run 'trireme down && ! iptables-save | grep -E "trb-|trireme" && docker run --rm registry.mock.test/busybox:1 sh -c :'
 ok "Pods return after the reboot, and Docker works after down"
+
+"$here/cgroups.sh"
