@@ -53,6 +53,8 @@ fn a_deadline_that_is_set_later_fails_the_pod() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(""))?;
     cluster.apply(&(pod("stuck", STUCK_IN_HOOK) + &pod("plain", PLAIN)))?;
     wait_ready(&cluster, "plain")?;
+    // Its address is reported before the hook returns.
+    cluster.kubectl("wait pod/stuck --for=jsonpath={.status.podIP} --timeout=60s")?.ok()?;
     for name in ["plain", "stuck"] {
         cluster.kubectl(&format!(r#"patch pod {name} --patch={{"spec":{{"activeDeadlineSeconds":1}}}}"#))?.ok()?;
         wait(&cluster, name, ".status.reason", "DeadlineExceeded")?;

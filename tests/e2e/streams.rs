@@ -1,9 +1,10 @@
 //! `exec`, `attach` and `port-forward` of clients that speak SPDY: kubectl before 1.31, and since where it is told to. What
 //! they do over WebSocket is in `sessions/03-pods.session`.
 
-use std::io::{BufRead as _, BufReader, Seek as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Seek as _, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, Output, kubectl, poll};
@@ -23,6 +24,24 @@ fn older(cluster: &Cluster, arguments: &[&str]) -> Command {
 /// Runs a tool of the echo image in a Pod.
 fn exec(cluster: &Cluster, pod: &str, tool: &str) -> anyhow::Result<Output> {
     kubectl::run(older(cluster, &["exec", pod, "--", "/echo", tool]), "")
+}
+
+/// Checks that the output survives kubectl's first ping, which it sends after five seconds. By then the command has
+/// exited, but the end of its output is still in the buffers on the way.
+fn read_slowly(mut kubectl: Command) -> anyhow::Result<()> {
+    const SIZE: usize = 8_000_000;
+    const CHUNK: u64 = 100_000;
+    let mut input = tempfile::tempfile()?;
+    input.write_all(&vec![b'x'; SIZE])?;
+    input.rewind()?;
+    let mut running = Running(kubectl.stdin(input).stdout(Stdio::piped()).spawn()?);
+    let mut stdout = running.0.stdout.take().context("standard output")?;
+    let mut output = Vec::new();
+    while (&mut stdout).take(CHUNK).read_to_end(&mut output)? > 0 {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    ensure!(output.len() == SIZE, "{kubectl:?} printed {} of {SIZE} bytes", output.len());
+    Ok(())
 }
 
 /// A kubectl that runs on; ended with this.
@@ -73,6 +92,12 @@ fn clients_that_speak_spdy_are_served() -> anyhow::Result<()> {
     file.rewind()?;
     let back = older(&cluster, &["exec", "-i", name, "--", "/echo", "stdin"]).stdin(file).output()?;
     ensure!(back.stdout == input.as_bytes(), "{} bytes came back, or others", back.stdout.len());
+
+    let copy = ["exec", "-i", name, "--", "/echo", "stdin"];
+    let readers = [older(&cluster, &copy), cluster.kubectl_command(&copy)];
+    for reader in readers.map(|kubectl| std::thread::spawn(|| read_slowly(kubectl))) {
+        reader.join().expect("the reader does not panic")?;
+    }
 
     let failed = exec(&cluster, name, "nothing")?;
     assert_eq!((failed.code, failed.stdout.as_str()), (1, "echo: no tool named nothing\n"));
