@@ -11,6 +11,7 @@ use crate::support::{Ending, LONG, ready_pods};
 
 /// Lets only Pods with the label `access=web` connect to `app=web`, and those only to the DNS.
 const POLICY: &str = include_str!("../../examples/network-policy/web.yaml");
+const SERVICE: &str = "web/";
 /// A request that has no response after this long counts as blocked.
 const SILENCE: Duration = Duration::from_secs(2);
 
@@ -33,16 +34,25 @@ fn a_policy_is_enforced_traced_and_explained() -> anyhow::Result<()> {
     let answer = poll::until("why blames the policy", LONG, || why(&cluster, "BlockedByNetworkPolicy"))?;
     ensure!(answer.contains("NetworkPolicy default/web"), "{answer}");
     poll::until("the isolated Pod resolves names", LONG, || cluster.kubectl("exec web -- /echo resolve web")?.ok())?;
-    ensure!(!reaches(&cluster, "far", SILENCE)?, "the policy does not apply across nodes");
+    ensure!(!reaches(&cluster, "far", SERVICE, SILENCE)?, "the policy does not apply across nodes");
 
     cluster.kubectl("label pod far access=web")?.ok()?;
-    wait_until_reached(&cluster, "far")?;
-    ensure!(!reaches(&cluster, "near", SILENCE)?, "the policy does not apply within a node");
+    wait_until_reached(&cluster, "far", SERVICE)?;
+    ensure!(!reaches(&cluster, "near", SERVICE, SILENCE)?, "the policy does not apply within a node");
     let answer = poll::until("why finds no fault", LONG, || why(&cluster, "Healthy"))?;
     ensure!(answer.contains("those from near are blocked by NetworkPolicy default/web"), "{answer}");
 
     cluster.kubectl("delete networkpolicy web")?.ok()?;
-    wait_until_reached(&cluster, "near")
+    wait_until_reached(&cluster, "near", SERVICE)?;
+    check_node_port_back_to_the_clients_node(&cluster)
+}
+
+/// Node 1 must send such a connection back through the bridge port that it arrived on.
+fn check_node_port_back_to_the_clients_node(cluster: &Cluster) -> anyhow::Result<()> {
+    let service = cluster.kubectl("expose pod far --type=NodePort --port=8080 -o json")?.json()?;
+    let near = cluster.kubectl("get pod near -o json")?.json()?;
+    let node = near["status"]["hostIP"].as_str().context("hostIP")?;
+    wait_until_reached(cluster, "far", &format!("{node}:{}/", service["spec"]["ports"][0]["nodePort"]))
 }
 
 fn pod(name: &str, node: &str) -> Value {
@@ -67,9 +77,9 @@ fn is_traced(collector: &Collector) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a request from a Pod to the Service succeeds within `timeout`.
-fn reaches(cluster: &Cluster, client: &str, timeout: Duration) -> anyhow::Result<bool> {
-    let mut exec = cluster.kubectl_command(&["exec", client, "--", "/echo", "get", "web/"]);
+/// Whether a request from a Pod to `url` succeeds within `timeout`.
+fn reaches(cluster: &Cluster, client: &str, url: &str, timeout: Duration) -> anyhow::Result<bool> {
+    let mut exec = cluster.kubectl_command(&["exec", client, "--", "/echo", "get", url]);
     let mut exec = Ending(exec.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
     let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {
@@ -81,9 +91,9 @@ fn reaches(cluster: &Cluster, client: &str, timeout: Duration) -> anyhow::Result
     Ok(false)
 }
 
-fn wait_until_reached(cluster: &Cluster, client: &str) -> anyhow::Result<()> {
-    poll::until(&format!("{client} reaches the Service"), LONG, || {
-        ensure!(reaches(cluster, client, LONG / 4)?, "no response");
+fn wait_until_reached(cluster: &Cluster, client: &str, url: &str) -> anyhow::Result<()> {
+    poll::until(&format!("{client} reaches {url}"), LONG, || {
+        ensure!(reaches(cluster, client, url, LONG / 4)?, "no response");
         Ok(())
     })
 }

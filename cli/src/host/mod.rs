@@ -113,6 +113,9 @@ pub(crate) fn ensure_namespace(instance: &Instance, n: u8) -> anyhow::Result<()>
         run("ip", &[["link", "add", &veth, "mtu", &mtu, "type", "veth"], peer].concat())?;
     }
     run("ip", &["link", "set", &veth, "master", &instance.bridge(), "up"])?;
+    // A connection from this node to a node port of node 1 may be translated to a Pod on this node. With br_netfilter it is
+    // then bridged, not routed, and must be able to leave through the port that it came from.
+    run("ip", &["link", "set", "dev", &veth, "type", "bridge_slave", "hairpin", "on"])?;
     inside(&["addr", "replace", &format!("{}/24", instance.node_address(n)), "dev", "eth0"])?;
     inside(&["link", "set", "eth0", "up"])?;
     inside(&["route", "replace", "default", "via", &instance.host_address().to_string()])?;
