@@ -1,6 +1,7 @@
-//! The configuration of the bus' NATS server. Whoever publishes on the bus puts objects into API servers' caches, and who
-//! hears it reads them: so the server knows its clients by certificates of the store's authority, members may only
-//! publish, API servers only listen, and nobody else may do anything. Pure: files and names in, text out.
+//! Generates the configuration of the bus's NATS server. No I/O.
+//!
+//! A publisher can inject objects into the API servers' caches, and a subscriber reads all of them. So clients need a
+//! certificate of the store's CA: store members may only publish, and API servers may only subscribe.
 
 use trireme_pki::{AuthorityName, Identity, Pair, Pki};
 

@@ -1,4 +1,4 @@
-//! Ending the Pods of a node through its runtime, which gives their addresses and links back too (CRI v1).
+//! Stops and removes a node's Pods through its runtime, which also releases their addresses and links.
 
 use std::{collections::HashMap, path::Path, time::Duration};
 

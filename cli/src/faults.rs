@@ -1,4 +1,4 @@
-//! Errors of work that goes on: whatever goes wrong, the rest is done nevertheless, and all is said at the end.
+//! Collects errors, so that the remaining steps still run.
 
 use anyhow::anyhow;
 

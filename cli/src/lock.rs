@@ -1,4 +1,4 @@
-//! One command at a time works on an instance, and one at a time shares out what the machine has once.
+//! File locks for one instance, and for the resources that all instances on a machine share.
 
 use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::MetadataExt as _;

@@ -1,4 +1,4 @@
-//! Processes of an instance: started apart from the terminal, found again by pid and start time, stopped in order.
+//! An instance's processes: started detached, identified by PID and start time, and stopped in order.
 
 use std::{
     collections::BTreeSet,

@@ -1,5 +1,5 @@
-//! In which order processes end: who writes its last through another one ends before it. So workers give their claims back,
-//! and the next ones need not wait for them.
+//! The order in which processes stop. A process stops before those that it writes through, so workers can release their
+//! shard leases.
 
 /// The processes that end first, then those after them, and so on.
 pub(crate) fn stages(names: &[String]) -> [Vec<String>; 3] {

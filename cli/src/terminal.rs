@@ -1,4 +1,4 @@
-//! What is printed: a reader who has gone is no fault, and what others wrote cannot steer the terminal.
+//! Terminal output. A closed pipe is not an error, and control characters in foreign text are escaped.
 
 use std::{
     fmt::Display,

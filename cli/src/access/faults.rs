@@ -1,4 +1,4 @@
-//! Why there was no answer, from the errors of the layers below.
+//! Classifies connection errors.
 
 use std::error::Error;
 

@@ -1,6 +1,6 @@
-//! The API as the user who calls sees it: his kubeconfig, his identity, what he may read.
+//! API access with the calling user's kubeconfig and permissions.
 //!
-//! Not the state directory's administrator: `why` and `trace` show what their caller may see, in any cluster.
+//! `why` and `trace` work against any cluster, and show only what their caller may read.
 
 mod config;
 mod credentials;

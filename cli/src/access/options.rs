@@ -1,4 +1,4 @@
-//! The flags that kubectl's users know.
+//! The connection flags that kubectl has.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! What the API server calls its things, and what users call them: `po`, `pods`, `Pod`, `deployments.apps`.
+//! Resolves the names that users give resources: `po`, `pods`, `Pod`, `deployments.apps`.
 
 use http::Method;
 use serde_json::Value;

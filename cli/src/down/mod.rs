@@ -1,7 +1,7 @@
-//! `trireme down`: stops every process of an instance, its containers too, and takes its network and mounts away.
+//! `trireme down`: stops an instance's processes and containers, and removes its network and mounts.
 //!
-//! It works on what it finds: a part that is dead already, or a state directory that is gone, holds nothing up. Whatever
-//! goes wrong, the rest is done nevertheless, and said at the end.
+//! It tolerates dead processes and a missing state directory. After an error it continues, and reports all errors at the
+//! end.
 
 mod node;
 

@@ -1,6 +1,6 @@
-//! What an instance makes in this machine's kernel: a bridge that joins its nodes, a network namespace a node.
+//! An instance's kernel objects: a bridge, and a network namespace for each node.
 //!
-//! Everything is made idempotently by `ip` and `nft`, and carries the instance's id in its name.
+//! They are created idempotently with `ip` and `nft`, and their names contain the instance's ID.
 
 pub(crate) mod firewall;
 pub(crate) mod systemd;

@@ -1,4 +1,4 @@
-//! Which trace an object belongs to.
+//! Finds the trace of an object.
 
 use trireme_diagnosis::Outcome;
 

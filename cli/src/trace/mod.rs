@@ -1,8 +1,6 @@
-//! `trireme trace KIND/NAME`: the newest apply of an object, as a waterfall: who did what, in which order, how long it took,
-//! and where it waits now.
+//! `trireme trace KIND/NAME`: prints the trace of an object's latest apply as a waterfall.
 //!
-//! `find.rs` finds the trace, `jaeger.rs` and `own.rs` are the two places where its spans can be had, `times.rs` and
-//! `waterfall.rs` make something to read of them.
+//! `find.rs` finds the trace, `jaeger.rs` and `own.rs` fetch its spans, and `times.rs` and `waterfall.rs` format them.
 
 mod find;
 mod jaeger;

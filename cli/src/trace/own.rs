@@ -1,4 +1,5 @@
-//! The services' own recent spans: the API server's through its door, those of a local instance from their pages.
+//! Fetches recent spans from the services themselves: the API server's through the API, and a local instance's from
+//! `/debug/spans`.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};

@@ -1,4 +1,4 @@
-//! How long each component took: its spans without what they waited for others in them.
+//! Computes each component's own time: its spans minus the time spent waiting for children.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,4 @@
-//! A trace as a picture of text: a line a span, in the order of causes, each with a bar where it lies in time.
+//! Draws a trace as text, with one line and one bar per span.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;

@@ -1,5 +1,5 @@
-//! Whether `docker-compose.yml` starts the services of the control plane with what [`Plan`] gives them: a flag that one has
-//! here and not there is something that it does not do there. Nodes are started by the same code in both.
+//! Tests that `docker-compose.yml` gives the control plane the same flags as [`Plan`] does. Nodes are started by the same
+//! code in both.
 
 use std::{collections::BTreeSet, path::PathBuf};
 

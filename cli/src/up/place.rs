@@ -1,4 +1,4 @@
-//! Where nodes live: one instance at a time has one in this machine's own network.
+//! Only one instance at a time may have a node in the host's network namespace.
 
 use std::{fs, path::Path};
 

@@ -1,4 +1,4 @@
-//! Which port is whose: kept from one `up` to the next, chosen free otherwise.
+//! Assigns ports: the same as in the previous run, or free ones.
 
 use std::{
     collections::BTreeMap,

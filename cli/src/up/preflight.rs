@@ -1,4 +1,4 @@
-//! What must be there before anything is started, each missing thing in one line with its remedy.
+//! Checks the prerequisites, and prints a remedy for each missing one.
 
 use std::{collections::BTreeSet, path::Path, process::Stdio};
 

@@ -1,5 +1,4 @@
-//! `why -f FILE`: what the API server would say to a manifest, by dry run; nothing is kept. What it takes and already has is
-//! explained like any object.
+//! `why -f FILE`: submits a manifest as a dry run. Objects that are accepted and already exist are diagnosed as usual.
 
 use std::path::PathBuf;
 

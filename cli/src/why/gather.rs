@@ -1,6 +1,6 @@
-//! What there is to know about an object: itself first, then what surrounds it, all at once.
+//! Reads an object, and then all related objects concurrently.
 //!
-//! A list is read in at most a few pages; of a longer one it is known what is there, not what is missing.
+//! A list is read up to a page limit. A truncated one shows what exists, but not what is missing.
 
 use futures::future::join_all;
 use http::{HeaderMap, header};

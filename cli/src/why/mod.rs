@@ -1,8 +1,7 @@
-//! `trireme why KIND/NAME`: which component holds an object up, and what shows it.
+//! `trireme why KIND/NAME`: names the component that blocks an object, with evidence.
 //!
-//! Reads only through the API, as the calling user: `gather.rs` asks a bounded number of questions at once, and what is
-//! refused is a finding too. `trireme-diagnosis` judges. `attempt.rs` asks the API server by dry run what it would say to
-//! manifests.
+//! It reads only through the API, as the calling user. `gather.rs` makes a bounded number of requests, whose failures are
+//! findings too, `trireme-diagnosis` applies the rules, and `attempt.rs` submits manifests as dry runs.
 
 mod attempt;
 mod changes;

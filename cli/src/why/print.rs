@@ -1,4 +1,4 @@
-//! The answer for people.
+//! Prints a diagnosis as text.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! The tree of an expression: made by the parser, typed and resolved in place by the checker.
+//! The syntax tree, which the checker annotates in place.
 
 use std::sync::Arc;
 

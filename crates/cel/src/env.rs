@@ -1,4 +1,4 @@
-//! What an expression can name.
+//! The variables and functions that an expression can use.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};

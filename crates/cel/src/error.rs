@@ -1,4 +1,4 @@
-//! What can go wrong, and how it is said: in the words of cel-go, which is what Kubernetes' clients read.
+//! Errors, with cel-go's messages, which Kubernetes' clients see.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! What an expression may cost before it runs: the rules of cel-go's estimator, by which Kubernetes refuses definitions whose
-//! rules could take too long.
+//! Static cost estimation by cel-go's rules, with which Kubernetes rejects expensive validation rules.
 
 use std::rc::Rc;
 

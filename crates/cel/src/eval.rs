@@ -1,7 +1,7 @@
-//! Evaluation, paid step by step.
+//! Evaluation, with a cost charged for each step.
 //!
-//! An error is a value of loops and of logical operators: `a || b` is true if `b` is, whatever `a` failed of. Only
-//! [`Error::Cost`] and [`Error::Interrupted`] end everything.
+//! Errors are values for comprehensions and logical operators: `a || b` is true if `b` is, even if `a` fails. Only
+//! [`Error::Cost`] and [`Error::Interrupted`] abort.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! An expression whose types fit.
+//! A type-checked expression.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What can be called: names, signatures, what they do and what that costs.
+//! Function declarations: names, signatures, implementations and costs.
 
 use std::fmt;
 

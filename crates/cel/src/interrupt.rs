@@ -1,4 +1,4 @@
-//! Who waits for a value may be gone before it is there.
+//! Cancels an evaluation whose caller has gone.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! What evaluation may cost, and did.
+//! Tracks and limits the cost of an evaluation.
 //!
-//! One unit is about a tenth of a microsecond's work. The limits that Kubernetes sets are in [`limit`].
+//! One unit is about a tenth of a microsecond. Kubernetes' limits are in [`limit`].
 
 use crate::error::Error;
 use crate::interrupt::Interrupt;

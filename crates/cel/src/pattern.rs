@@ -1,7 +1,7 @@
-//! Regular expressions in the syntax of Go.
+//! Regular expressions in Go's syntax.
 //!
-//! A few characters can stand for megabytes (`\pL{200}`), and compiling takes much longer than matching. So nobody keeps one for
-//! itself: those in use lie in one cache of a fixed size.
+//! A short pattern can compile to megabytes (`\pL{200}`), and compiling is much slower than matching, so all patterns share
+//! one cache of a fixed size.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};

@@ -1,7 +1,7 @@
-//! An expression that runs: the tree with every name resolved, and what is constant computed.
+//! An executable expression, with names resolved and constants folded.
 //!
-//! What steps cost is upstream's (`interpreter/runtimecost.go` of cel-go, with the options of Kubernetes' environment): what is
-//! constant is free, and a chain like `a.b[0].c` is one look-up, which costs one and one more for each step.
+//! Step costs are upstream's (cel-go's `interpreter/runtimecost.go`, with Kubernetes' options): constants are free, and a
+//! chain such as `a.b[0].c` costs one, plus one per step.
 
 use std::collections::BTreeMap;
 use std::fmt;

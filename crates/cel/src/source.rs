@@ -1,4 +1,4 @@
-//! Where in an expression something is wrong, and the message that shows the place.
+//! Source positions, and error messages that point at them.
 
 use std::fmt::{self, Write};
 

@@ -1,4 +1,4 @@
-//! What the checker knows of a value.
+//! The checker's types.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -18,21 +18,21 @@ use crate::object::{ApiResource, DynObject, Object};
 use crate::params::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use crate::transport::Request;
 
-/// The verbs over whole objects of a resource known at run time.
+/// An [`Api`] for a resource that is known only at run time.
 pub type DynApi = Api<DynObject>;
 
-/// The objects of a list and where it stands.
+/// The result of a list request.
 #[derive(Debug, Clone)]
 pub struct List<K> {
     /// The objects.
     pub items: Vec<K>,
-    /// The revision at which the list was true.
+    /// The revision of the list.
     pub revision: i64,
-    /// Where to go on, if the list was limited.
+    /// The token for the next page, if the list was limited.
     pub continue_token: Option<String>,
 }
 
-/// The verbs on the objects of one resource, in a namespace, in all of them, or of the cluster.
+/// The verbs of one resource, in one namespace or across the cluster.
 #[derive(Debug)]
 pub struct Api<K> {
     client: Client,
@@ -57,7 +57,7 @@ impl<K: Object> Api<K> {
         Self { client, resource, namespace, kind: PhantomData }
     }
 
-    /// Where its objects lie.
+    /// The resource.
     #[must_use]
     pub fn resource(&self) -> &ApiResource {
         &self.resource
@@ -73,18 +73,18 @@ impl<K: Object> Api<K> {
         decode(&what, &answer.body)
     }
 
-    /// One object.
+    /// Reads an object.
     ///
     /// # Errors
-    /// It does not exist, or the call failed.
+    /// It does not exist, or the request failed.
     pub async fn get(&self, name: &str) -> Result<K, Error> {
         self.send(self.request("get", name)).await
     }
 
-    /// One object, `None` if it does not exist.
+    /// Reads an object, or returns `None` if it does not exist.
     ///
     /// # Errors
-    /// The call failed.
+    /// The request failed.
     pub async fn get_opt(&self, name: &str) -> Result<Option<K>, Error> {
         match self.get(name).await {
             Ok(object) => Ok(Some(object)),
@@ -93,10 +93,10 @@ impl<K: Object> Api<K> {
         }
     }
 
-    /// The objects that the options select.
+    /// Lists the selected objects.
     ///
     /// # Errors
-    /// The call failed.
+    /// The request failed.
     pub async fn list(&self, params: &ListParams) -> Result<List<K>, Error> {
         let mut request = self.request("list", "");
         request.options = options(params)?;
@@ -109,10 +109,10 @@ impl<K: Object> Api<K> {
         Ok(List { items, revision: listed.revision, continue_token })
     }
 
-    /// Creates an object; an object without a name needs `generateName`.
+    /// Creates an object. One without a name needs `generateName`.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn create(&self, params: &PostParams, object: &K) -> Result<K, Error> {
         let mut request = self.request("create", "");
         request.options = options(params)?;
@@ -120,12 +120,12 @@ impl<K: Object> Api<K> {
         self.send(request).await
     }
 
-    /// Creates an object whose name was chosen by this worker and is used by nobody else, and repeats the same request
-    /// until an answer comes, so that a lost one does not make two of it. Whether a server that answers with a failure of
-    /// its own made the object, which it may go on doing for ever, is looked up.
+    /// Creates an object with a unique name that this worker chose, and retries until it gets a response, so that a
+    /// lost response creates no duplicate. After a server error, which may persist, it checks whether the object was
+    /// created.
     ///
     /// # Errors
-    /// The call was refused, or the server answered that it failed and made nothing.
+    /// The request was rejected, or the server failed and created nothing.
     pub async fn create_certainly(&self, object: &K) -> Result<K, Error> {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
         let mut unknown = false;
@@ -146,8 +146,8 @@ impl<K: Object> Api<K> {
         }
     }
 
-    /// The object of that name as an answer to its creation would have shown it. Listed, since upstream's roles let
-    /// controllers list what they make, and not always get it.
+    /// Finds the created object by listing, since upstream's roles allow controllers to list what they create but not
+    /// always to get it.
     async fn find_made(&self, object: &K) -> Result<Option<K>, Error> {
         let name = object.meta().name.as_deref().unwrap_or_default();
         let found = self.list(&ListParams::default().fields(format!("metadata.name={name}"))).await?;
@@ -159,10 +159,10 @@ impl<K: Object> Api<K> {
         Ok(made)
     }
 
-    /// Replaces an object; with a resourceVersion in it, only if it did not change since.
+    /// Replaces an object. If it has a resourceVersion, the update is conditional on it.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn update(&self, params: &PostParams, object: &K) -> Result<K, Error> {
         self.put(params, object, "").await
     }
@@ -170,7 +170,7 @@ impl<K: Object> Api<K> {
     /// Replaces an object's status.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn update_status(&self, params: &PostParams, object: &K) -> Result<K, Error> {
         self.put(params, object, "status").await
     }
@@ -184,26 +184,26 @@ impl<K: Object> Api<K> {
         self.send(request).await
     }
 
-    /// Changes an object.
+    /// Patches an object.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn patch(&self, name: &str, params: &PatchParams, patch: &Patch) -> Result<K, Error> {
         self.patch_subresource(name, "", params, patch).await
     }
 
-    /// Changes an object's status.
+    /// Patches an object's status.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn patch_status(&self, name: &str, params: &PatchParams, patch: &Patch) -> Result<K, Error> {
         self.patch_subresource(name, "status", params, patch).await
     }
 
-    /// Changes an object through a subresource.
+    /// Patches a subresource.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn patch_subresource(
         &self,
         name: &str,
@@ -219,10 +219,10 @@ impl<K: Object> Api<K> {
         self.send(request).await
     }
 
-    /// Deletes an object: the object if it still exists afterwards (grace, finalizers) or as it was, where the server tells.
+    /// Deletes an object. Returns it if the server does: its current state if it is terminating, or else its last one.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn delete(&self, name: &str, params: &DeleteParams) -> Result<Option<K>, Error> {
         let mut request = self.request("delete", name);
         let params = options(params)?;
@@ -235,10 +235,10 @@ impl<K: Object> Api<K> {
         decode(&self.resource.kind, &answer.body).map(Some)
     }
 
-    /// Deletes what the options select.
+    /// Deletes the selected objects.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn delete_collection(&self, params: &DeleteParams, selection: &ListParams) -> Result<(), Error> {
         let mut request = self.request("deletecollection", "");
         request.options = options(selection)?;
@@ -256,10 +256,10 @@ impl<K: Object> Api<K> {
         self.send(request).await
     }
 
-    /// Creates through a subresource: binding, eviction, token.
+    /// Creates a subresource, such as a binding, an eviction or a token.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn create_subresource(&self, name: &str, subresource: &str, body: &Value) -> Result<Value, Error> {
         let mut request = self.request("create", name);
         subresource.clone_into(&mut request.subresource);
@@ -267,10 +267,10 @@ impl<K: Object> Api<K> {
         self.send(request).await
     }
 
-    /// Replaces through a subresource other than status: finalize, scale, approval.
+    /// Replaces a subresource other than status, such as `finalize`, `scale` or `approval`.
     ///
     /// # Errors
-    /// The call failed or was refused.
+    /// The request failed or was rejected.
     pub async fn update_subresource(&self, name: &str, subresource: &str, body: &Value) -> Result<Value, Error> {
         let mut request = self.request("update", name);
         subresource.clone_into(&mut request.subresource);
@@ -278,7 +278,7 @@ impl<K: Object> Api<K> {
         self.send(request).await
     }
 
-    /// The object with `apiVersion` and `kind`, which a dynamic or metadata-only object may lack inside a list.
+    /// Encodes the object with `apiVersion` and `kind`, which dynamic and metadata-only list items may lack.
     fn encode(&self, object: &K) -> Result<Bytes, Error> {
         let body = to_bytes(object)?;
         let begin = format!(r#"{{"apiVersion":"{}","kind":"{}""#, self.resource.api_version(), self.resource.kind);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Doubles from a first to a longest wait; each wait is spread by up to a quarter, so that many do not come at once.
+/// A delay that doubles up to a maximum, with up to a quarter of jitter.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     first: Duration,
@@ -11,20 +11,20 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// A back-off that has not failed yet.
+    /// A backoff without failures.
     #[must_use]
     pub fn new(first: Duration, longest: Duration) -> Self {
         Self { first, longest, failures: 0 }
     }
 
-    /// How long to wait after one more failure.
+    /// Records a failure and returns the delay.
     pub fn wait(&mut self) -> Duration {
         let wait = exponential(self.first, self.longest, self.failures);
         self.failures = self.failures.saturating_add(1);
         wait.mul_f64(rand::random_range(1.0..1.25))
     }
 
-    /// It worked.
+    /// Records a success.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

@@ -25,7 +25,7 @@ use crate::transport::grpc::Grpc;
 use crate::transport::rest::Rest;
 use crate::transport::{Answer, Listed, Request, Transport, WatchStream};
 
-/// A component's way to its API server.
+/// A component's client of its API server.
 #[derive(Debug, Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -34,16 +34,16 @@ pub struct Client {
 #[derive(Debug)]
 struct Inner {
     rest: Rest,
-    /// The door, if it is taken; everything but raw paths goes through it then.
+    /// The gRPC transport, if configured. It then carries everything except raw paths.
     grpc: Option<Grpc>,
     bearer: Option<Arc<Bearer>>,
     limiter: Option<Arc<Limiter>>,
     config: Config,
-    /// Groups and versions that another API server answers, behind Kubernetes' REST API alone.
+    /// The groups and versions of extension API servers, which only REST reaches.
     elsewhere: RwLock<BTreeSet<(String, String)>>,
 }
 
-/// Makes clients that act as service accounts, over one connection.
+/// Creates clients that act as service accounts and share one connection.
 #[derive(Debug, Clone)]
 pub struct ServiceAccounts {
     asker: Client,
@@ -51,7 +51,7 @@ pub struct ServiceAccounts {
 }
 
 impl ServiceAccounts {
-    /// A client that acts as this service account, which is made when it is first needed.
+    /// A client that acts as this service account, which is created on first use.
     #[must_use]
     pub fn client(&self, namespace: &str, name: &str) -> Client {
         let bearer = Arc::new(Bearer::requested(self.asker.clone(), namespace, name));
@@ -69,10 +69,10 @@ impl ServiceAccounts {
 }
 
 impl Client {
-    /// Takes the gRPC door if the configuration names one, else Kubernetes' REST API. Nothing is sent yet.
+    /// Uses gRPC if the configuration has an endpoint for it, and REST otherwise. It connects lazily.
     ///
     /// # Errors
-    /// Certificates or addresses are not usable.
+    /// The certificates or addresses are invalid.
     pub fn new(config: Config) -> Result<Self, Error> {
         let bearer = config.token.clone().map(Bearer::new).map(Arc::new);
         let rest = Rest::new(&config, bearer.clone())?;
@@ -83,18 +83,18 @@ impl Client {
         Ok(Self { inner: Arc::new(Inner { rest, grpc, bearer, limiter, config, elsewhere }) })
     }
 
-    /// Clients that act as service accounts, with tokens that this client asks for.
+    /// Clients that act as service accounts, with tokens that this client requests.
     ///
     /// # Errors
-    /// The configuration is not usable.
+    /// The configuration is invalid.
     pub fn service_accounts(&self) -> Result<ServiceAccounts, Error> {
-        // A certificate would count more than a token.
+        // A certificate would take precedence over the token.
         let config = Config { identity: None, token: None, ..self.inner.config.clone() };
         Ok(ServiceAccounts { asker: self.clone(), anonymous: Client::new(config)? })
     }
 
     fn transport(&self, resource: &ApiResource) -> &dyn Transport {
-        // Every call comes by here, and there are hardly ever any: nothing is cloned to look for one.
+        // This runs for every call and the set is almost always empty, so it avoids cloning a key.
         let is_another = |(group, version): &(String, String)| *group != resource.group || *version != resource.version;
         match &self.inner.grpc {
             Some(grpc) if self.inner.elsewhere.read().iter().all(is_another) => grpc,
@@ -102,7 +102,7 @@ impl Client {
         }
     }
 
-    /// Whether the door has just said that another API server answers.
+    /// Whether the gRPC endpoint responded that an extension API server serves the resource.
     fn is_elsewhere<T>(&self, resource: &ApiResource, result: &Result<T, Error>) -> bool {
         let said = result.as_ref().is_err_and(|error| error.has_cause(cause::SERVED_ELSEWHERE));
         if said {
@@ -111,60 +111,60 @@ impl Client {
         said
     }
 
-    /// How it was made: to make one with another identity.
+    /// The configuration, from which a client with another identity can be built.
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.inner.config
     }
 
-    /// The API server is ours and takes fences: writes are refused once a claim moved.
+    /// Whether the server supports fences, and so rejects writes under a shard lease that has moved.
     #[must_use]
     pub fn fences(&self) -> bool {
         self.inner.grpc.as_ref().is_some_and(Transport::fences)
     }
 
-    /// Objects of a kind, in all namespaces or of the cluster.
+    /// The API of a kind, across the cluster.
     #[must_use]
     pub fn api<K: Known>(&self) -> Api<K> {
         Api::new(self.clone(), K::resource(), String::new())
     }
 
-    /// Objects of a kind in a namespace.
+    /// The API of a kind in one namespace.
     #[must_use]
     pub fn namespaced<K: Known>(&self, namespace: impl Into<String>) -> Api<K> {
         Api::new(self.clone(), K::resource(), namespace.into())
     }
 
-    /// Objects of a resource known at run time; an empty namespace means all, or the cluster.
+    /// The API of a resource known at run time. An empty namespace means the whole cluster.
     #[must_use]
     pub fn dynamic(&self, resource: &ApiResource, namespace: &str) -> Api<DynObject> {
         Api::new(self.clone(), resource.clone(), namespace.to_owned())
     }
 
-    /// The metadata of objects of a resource known at run time.
+    /// Like [`Self::dynamic`], for metadata only.
     #[must_use]
     pub fn metadata(&self, resource: &ApiResource, namespace: &str) -> Api<MetaObject> {
         Api::new(self.clone(), resource.clone(), namespace.to_owned())
     }
 
-    /// A GET of any path of the REST API: discovery, version, logs.
+    /// Sends a GET to any REST path, such as discovery, the version or logs.
     ///
     /// # Errors
-    /// The server refused or could not be reached.
+    /// The request failed or was rejected.
     pub async fn get_path(&self, path: &str) -> Result<Bytes, Error> {
         self.inner.rest.get_path(path, "application/json").await
     }
 
-    /// A GET of a path that is JSON.
+    /// Like [`Self::get_path`], and decodes JSON.
     ///
     /// # Errors
-    /// The server refused, could not be reached, or answered something else.
+    /// The request failed or was rejected, or the response is not a `T`.
     pub async fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
         let body = self.get_path(path).await?;
         deep::from_slice(&body).map_err(|e| Error::decode(path, e))
     }
 
-    /// Waits until the API server answers, as long as it takes.
+    /// Waits without a timeout until the API server responds.
     pub async fn wait_until_reachable(&self) {
         let mut backoff = crate::backoff::Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         let mut told = false;
@@ -180,10 +180,10 @@ impl Client {
         }
     }
 
-    /// One request as it is: what `Api` does not offer.
+    /// Sends a raw request, for what `Api` does not offer.
     ///
     /// # Errors
-    /// The server refused or could not be reached.
+    /// The request failed or was rejected.
     pub async fn request(&self, mut request: Request) -> Result<Answer, Error> {
         request.fence = request.fence.or_else(context::current_fence);
         self.throttle().await;
@@ -237,7 +237,7 @@ impl Client {
         self.transport(&request.resource).watch(request).await
     }
 
-    /// Heartbeats don't wait behind the rest.
+    /// Applies the rate limit, except to heartbeats.
     async fn throttle(&self) {
         if let Some(limiter) = self.inner.limiter.as_ref().filter(|_| !context::is_untraced()) {
             limiter.acquire().await;
@@ -249,7 +249,7 @@ fn place(resource: &ApiResource) -> (String, String) {
     (resource.group.clone(), resource.version.clone())
 }
 
-/// Inside a span a call is a CLIENT span of its own; heartbeats and calls out of the blue are not traced.
+/// A call within a span gets a client span. Heartbeats and calls outside any span are not traced.
 fn open_span(request: &Request) -> (tracing::Span, Option<TraceParent>) {
     let parent = match trireme_telemetry::current() {
         _ if context::is_untraced() => return (tracing::Span::none(), None),
@@ -290,7 +290,7 @@ fn note_error(span: &tracing::Span, error: &Error) {
 
 fn note_write(request: &Request, answer: &Answer) {
     let name = match request.name.as_str() {
-        // Of what is created only the answer tells it.
+        // A created object's name is only in the response.
         "" => deep::from_slice::<MetaObject>(&answer.body).unwrap_or_default().meta().name.clone(),
         name => Some(name.to_owned()),
     };
@@ -299,7 +299,7 @@ fn note_write(request: &Request, answer: &Answer) {
         let uid = request.options.pointer("/preconditions/uid").and_then(|u| u.as_str()).map(str::to_owned);
         Effect::Deleted { uid, revision: answer.revision }
     } else if answer.revision > 0 {
-        // Through whatever subresource: one that writes nothing (a token) has no revision.
+        // This holds for subresources too. One that stores nothing, such as a token, has no revision.
         Effect::Revision(answer.revision)
     } else {
         return;

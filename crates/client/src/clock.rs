@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-/// Monotonic time, wall time and waiting.
+/// Monotonic time, wall time and sleeping.
 #[derive(Debug, Clone, Default)]
 pub struct Clock {
     anchor: Option<(Instant, Timestamp)>,
@@ -25,13 +25,13 @@ impl Clock {
         Self { anchor: Some((Instant::now(), wall)) }
     }
 
-    /// Monotonic time: for durations, never for what is written down.
+    /// Monotonic time, for durations and never for stored timestamps.
     #[must_use]
     pub fn monotonic(&self) -> Instant {
         Instant::now()
     }
 
-    /// Wall time: for what is written down.
+    /// Wall time, for stored timestamps.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         match self.anchor {
@@ -55,7 +55,7 @@ impl Clock {
         tokio::time::sleep(duration).await;
     }
 
-    /// Time from `earlier` until now, zero if it lies ahead.
+    /// The time since `earlier`, or zero if that is in the future.
     #[must_use]
     pub fn since(&self, earlier: Timestamp) -> Duration {
         Duration::try_from(self.now().duration_since(earlier)).unwrap_or_default()

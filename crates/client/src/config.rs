@@ -33,14 +33,14 @@ pub struct ClientArgs {
 /// Where a bearer token comes from.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Token {
-    /// Known.
+    /// A fixed token.
     Fixed(String),
     /// In a file that is read again when it is a minute old.
     File(PathBuf),
 }
 
 impl std::fmt::Debug for Token {
-    /// Where it comes from, not what it is.
+    /// Never prints the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Fixed(_) => f.write_str("Fixed"),
@@ -54,9 +54,9 @@ impl std::fmt::Debug for Token {
 pub struct Config {
     /// Kubernetes' REST API.
     pub server: Url,
-    /// The gRPC door, if this component takes it.
+    /// The gRPC endpoint, if this component uses it.
     pub resources_endpoint: Option<String>,
-    /// Certificates that sign the server's (PEM).
+    /// The CAs that sign the server's certificate (PEM).
     pub certificate_authority: Option<Vec<u8>>,
     /// Client certificate and key (PEM).
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
@@ -64,19 +64,19 @@ pub struct Config {
     pub token: Option<Token>,
     /// The name in the server's certificate, if it is not the host of the address.
     pub tls_server_name: Option<String>,
-    /// Take any server certificate.
+    /// Do not verify the server's certificate.
     pub insecure_skip_tls_verify: bool,
     /// Namespace of the kubeconfig's context.
     pub namespace: Option<String>,
     /// The first word of the user agent is the field manager of writes.
     pub user_agent: String,
-    /// Requests a second; unset: no limit here.
+    /// Requests per second, or `None` for no client-side limit.
     pub qps: Option<f64>,
-    /// Requests at once above that rate.
+    /// The burst size above that rate.
     pub burst: u32,
-    /// Log what the server warns about.
+    /// Log the server's warnings.
     pub warnings: bool,
-    /// Events that are recorded name their trace.
+    /// Annotate Events with their trace ID.
     pub event_trace_ids: bool,
 }
 
@@ -94,10 +94,10 @@ impl std::fmt::Debug for Config {
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 impl Config {
-    /// As the flags say; `component` is the user agent's first word ("kube-scheduler").
+    /// Builds the configuration from flags. `component` starts the user agent, as in "kube-scheduler".
     ///
     /// # Errors
-    /// The kubeconfig cannot be read or is not one.
+    /// The kubeconfig is unreadable or invalid.
     pub fn from_args(args: &ClientArgs, component: &str) -> Result<Self, Error> {
         let mut config = match &args.kubeconfig {
             Some(path) => Self::from_kubeconfig(path, args.resources_endpoint.clone())?,
@@ -212,7 +212,7 @@ impl Config {
         })
     }
 
-    /// The server's warnings are no news: a component that takes old kinds on purpose, and is tested with them.
+    /// Disables the logging of warnings, for a component that uses deprecated kinds on purpose.
     #[must_use]
     pub fn without_warnings(mut self) -> Self {
         self.warnings = false;
@@ -239,7 +239,7 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
     std::fs::read(path).map_err(|e| Error::Config(format!("cannot read {}: {e}", path.display())))
 }
 
-/// A text, if there is one.
+/// `None` for an empty string.
 fn filled(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }

@@ -11,22 +11,23 @@ use crate::error::Error;
 use crate::key::ObjectKey;
 use crate::object::ApiResource;
 
-/// Under which claim a write happens: the API server refuses it when the claim record has another revision.
+/// The shard lease under which a write is made. The API server rejects the write if the lease record has another
+/// revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fence {
     /// The controller that writes.
     pub controller: String,
-    /// `namespace/name` of what it reconciles.
+    /// The `namespace/name` being reconciled.
     pub key: String,
     /// The shard of that key.
     pub shard: u32,
-    /// Revision of the claim record.
+    /// The revision of the lease record.
     pub epoch: i64,
-    /// Name of the claim record, a Lease in kube-system.
+    /// The name of the lease record, a Lease in kube-system.
     pub claim: String,
 }
 
-/// A write that was answered: what the key must see in its informers before it runs again.
+/// An acknowledged write, which the informers must see before its key is reconciled again.
 #[derive(Debug, Clone)]
 pub(crate) struct Write {
     pub(crate) resource: ApiResource,
@@ -34,12 +35,12 @@ pub(crate) struct Write {
     pub(crate) effect: Effect,
 }
 
-/// What an informer sees when it has the write.
+/// How an informer recognizes the write.
 #[derive(Debug, Clone)]
 pub(crate) enum Effect {
     /// A revision.
     Revision(i64),
-    /// The object of this uid is gone or is being deleted.
+    /// The object with this UID is deleted or terminating.
     Deleted { uid: Option<String>, revision: i64 },
 }
 
@@ -56,8 +57,8 @@ tokio::task_local! {
     static SCOPE: Arc<Scope>;
 }
 
-/// Runs `future` so that its calls carry the fence, and gives back the writes it made. Once the hold is lost no write is
-/// sent any more. In a `quiet` one, which has no span, each write is a trace of its own.
+/// Runs `future` with its calls fenced, and returns its writes. No write is sent once the hold is lost. If it is
+/// `quiet`, and so has no span, each write starts its own trace.
 pub(crate) async fn scoped<F: Future>(
     fence: Option<Fence>,
     hold: Option<Arc<Hold>>,
@@ -81,7 +82,7 @@ pub async fn untraced<F: Future>(future: F) -> F::Output {
     SCOPE.scope(Arc::new(Scope { fence, hold, untraced: true, ..Scope::default() }), future).await
 }
 
-/// Runs `future` as nobody's work, untraced and without a fence: for what the client itself needs on the way.
+/// Runs `future` untraced and unfenced, for the client's own requests.
 pub(crate) async fn apart<F: Future>(future: F) -> F::Output {
     SCOPE.scope(Arc::new(Scope { untraced: true, ..Scope::default() }), future).await
 }
@@ -92,8 +93,8 @@ pub fn current_fence() -> Option<Fence> {
     SCOPE.try_with(|scope| scope.fence.clone()).ok().flatten()
 }
 
-/// A write of work whose claim is lost must not be sent, even where nobody else has the claim yet: the informers let go of
-/// the shard's objects, so what was decided may rest on objects that only seem to be gone.
+/// Blocks writes after the lease is lost, even if no other worker has it yet. The informers drop the shard's objects,
+/// so a decision might rest on objects that only appear deleted.
 pub(crate) fn check_hold() -> Result<(), Error> {
     let lost = SCOPE.try_with(|scope| {
         let lost = scope.hold.as_ref().is_some_and(|hold| hold.is_lost());

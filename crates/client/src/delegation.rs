@@ -18,15 +18,15 @@ use crate::informer::{Change, Informer};
 use crate::params::PostParams;
 use crate::tasks::Tasks;
 
-/// Where the API server publishes whose certificates count.
+/// Where the API server publishes the CAs for client certificates.
 const NAMESPACE: &str = "kube-system";
 const PUBLISHED: &str = "extension-apiserver-authentication";
 
-/// The judge of who reads a component's pages, if the flags ask for one. Like upstream's components it acts as the service
-/// account of the Pod where one of the kubeconfigs is missing.
+/// The guard of a component's endpoints, if the flags configure one. As upstream, a missing kubeconfig defaults to the
+/// Pod's service account.
 ///
 /// # Errors
-/// A file of the flags can't be used.
+/// A file that a flag names is unusable.
 pub fn guard(args: &ServingArgs, tasks: &Tasks) -> Result<Option<Guard>, Error> {
     let flags = &args.delegation;
     if !flags.is_asked_for() {
@@ -50,7 +50,7 @@ fn client(kubeconfig: Option<&Path>) -> Result<Option<Client>, Error> {
     }
 }
 
-/// Tells the guard what is published, now and whenever it changes.
+/// Passes the published CAs to the guard, now and whenever they change.
 async fn learn(client: Client, guard: Guard, tasks: Tasks) {
     let name = format!("metadata.name={PUBLISHED}");
     let informer = Informer::<ConfigMap>::builder(&client).namespace(NAMESPACE).fields(name).start(&tasks);
@@ -72,7 +72,7 @@ impl Reviews for Client {
             let answer = self.api::<TokenReview>().create(&PostParams::default(), &review).await;
             let status = answer.map_err(|error| error.to_string())?.status.unwrap_or_default();
             if status.authenticated != Some(true) {
-                // With a reason it is no answer that may be remembered: the next may be another.
+                // A response with an error may be transient, so it must not be cached.
                 return status.error.filter(|error| !error.is_empty()).map_or(Ok(None), Err);
             }
             Ok(status.user.map(|user| Caller {

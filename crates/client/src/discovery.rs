@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::object::ApiResource;
 
-/// A resource with the verbs it takes.
+/// A resource and its supported verbs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Served {
     /// The resource, in its group's preferred version.
@@ -16,19 +16,19 @@ pub struct Served {
 }
 
 impl Served {
-    /// It takes all of these verbs.
+    /// Whether it supports all these verbs.
     #[must_use]
     pub fn takes(&self, verbs: &[&str]) -> bool {
         verbs.iter().all(|verb| self.verbs.iter().any(|v| v == verb))
     }
 }
 
-/// What could be found out.
+/// The result of discovery.
 #[derive(Debug, Clone, Default)]
 pub struct Discovered {
     /// Every resource, once, in the preferred version of its group.
     pub resources: Vec<Served>,
-    /// Groups whose resources could not be found out (an aggregated API server that is down), with the reason.
+    /// The groups whose discovery failed, such as those of an unavailable extension API server, with the reason.
     pub failed: Vec<(String, String)>,
 }
 
@@ -70,17 +70,17 @@ struct Resource {
 }
 
 impl Client {
-    /// Asks for every resource the server has. A group that cannot be asked is told, not an error.
+    /// Discovers all resources. A group that fails is reported in the result.
     ///
     /// # Errors
-    /// The server does not answer at all.
+    /// The server does not respond.
     pub async fn discover(&self) -> Result<Discovered, Error> {
         let mut found = Discovered::default();
         let core: Resources = self.get_json("/api/v1").await?;
         add(&mut found, "", "v1", core);
         let groups: Groups = self.get_json("/apis").await?;
         for group in groups.groups {
-            // Resources that only another version has come from there.
+            // A resource that the preferred version lacks is taken from another one.
             let preferred = &group.preferred_version;
             let others = group.versions.iter().filter(|v| v.version != preferred.version);
             for version in std::iter::once(preferred).chain(others) {

@@ -4,49 +4,49 @@ use std::sync::Arc;
 
 use trireme_machinery::status::{Status, cause};
 
-/// What an error came from. Errors are handed to all who wait for the same thing, so they share it.
+/// The source of an error. It is shared, since one error may go to many waiters.
 pub(crate) type Source = Arc<dyn std::error::Error + Send + Sync>;
 
-/// What may become a [`Source`]: an error, or words where nobody else's error is behind it.
+/// An error or a message that can become a [`Source`].
 type IntoSource = Box<dyn std::error::Error + Send + Sync>;
 
 /// The error of every call of this crate.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The API server answered with a Status.
+    /// The API server responded with a Status.
     #[error("{0}")]
     Api(Box<Status>),
-    /// No connection, or it broke before the answer came. Of a write the outcome is unknown.
+    /// The connection failed or broke before the response. The outcome of a write is unknown.
     #[error("cannot reach {endpoint}: {}", whole(.source))]
     Unreachable {
-        /// Where the call went.
+        /// The server's address.
         endpoint: String,
-        /// What the transport said.
+        /// The transport's error.
         source: Source,
     },
-    /// A stream ended that should have gone on.
+    /// A stream ended unexpectedly.
     #[error("the watch stream ended: {}", whole(.0))]
     Disconnected(#[source] Source),
-    /// An answer is not what the protocol says.
+    /// A response could not be decoded.
     #[error("cannot read {what}: {source}")]
     Decode {
-        /// What was read.
+        /// What was expected.
         what: String,
-        /// What is wrong with it.
+        /// The underlying error.
         source: Source,
     },
-    /// A request cannot be written down.
+    /// A request could not be encoded.
     #[error("cannot write {what}: {source}")]
     Encode {
-        /// What was to be written.
+        /// What was being encoded.
         what: String,
-        /// What is wrong with it.
+        /// The underlying error.
         source: Source,
     },
     /// The configuration (kubeconfig, certificates, flags) cannot be used.
     #[error("{0}")]
     Config(String),
-    /// The claim of the shard was lost: nothing was sent.
+    /// The shard lease was lost, so the request was not sent.
     #[error("claim {0} is not held any more")]
     ClaimLost(String),
 }
@@ -58,7 +58,7 @@ impl From<Status> for Error {
 }
 
 impl Error {
-    /// The Status the API server answered with, if it answered.
+    /// The API server's Status, if it responded.
     #[must_use]
     pub fn status(&self) -> Option<&Status> {
         match self {
@@ -67,7 +67,7 @@ impl Error {
         }
     }
 
-    /// The HTTP code of the answer, if there was one.
+    /// The HTTP status code, if the server responded.
     #[must_use]
     pub fn code(&self) -> Option<u16> {
         self.status().map(Status::code)
@@ -91,25 +91,25 @@ impl Error {
         self.status().is_some_and(Status::is_conflict)
     }
 
-    /// The object was refused as invalid.
+    /// The object is invalid.
     #[must_use]
     pub fn is_invalid(&self) -> bool {
         self.status().is_some_and(Status::is_invalid)
     }
 
-    /// The caller may not do that.
+    /// The caller is not authorized.
     #[must_use]
     pub fn is_forbidden(&self) -> bool {
         self.status().is_some_and(Status::is_forbidden)
     }
 
-    /// The resourceVersion asked for is not kept any more: list again.
+    /// The requested resourceVersion has been compacted, so the caller must list again.
     #[must_use]
     pub fn is_gone(&self) -> bool {
         self.status().is_some_and(Status::is_gone)
     }
 
-    /// Too many requests, too busy, or an eviction that a budget does not allow now.
+    /// The request was throttled, or a disruption budget blocks an eviction.
     #[must_use]
     pub fn is_too_many_requests(&self) -> bool {
         self.status().is_some_and(Status::is_too_many_requests)
@@ -121,37 +121,37 @@ impl Error {
         self.has_cause(cause::NAMESPACE_TERMINATING)
     }
 
-    /// The worker lost the claim under which it wrote.
+    /// The write was fenced off, because its shard lease is lost.
     #[must_use]
     pub fn is_claim_lost(&self) -> bool {
         matches!(self, Error::ClaimLost(_)) || self.has_cause(cause::CLAIM_LOST)
     }
 
-    /// The details of the answer name this cause.
+    /// Whether the Status has this cause.
     #[must_use]
     pub fn has_cause(&self, cause: &str) -> bool {
         self.status().is_some_and(|s| s.has_cause(cause))
     }
 
-    /// Nobody knows whether the write happened: repeat the same request until the answer is known.
+    /// The write may or may not have happened. Repeat the same request until that is known.
     #[must_use]
     pub fn is_outcome_unknown(&self) -> bool {
         self.is_unanswered() || self.code().is_some_and(|code| matches!(code, 500 | 502 | 503 | 504))
     }
 
-    /// No answer came, so that nothing but another look can tell what happened.
+    /// There was no response, so only a read can show what happened.
     #[must_use]
     pub fn is_unanswered(&self) -> bool {
         matches!(self, Error::Unreachable { .. } | Error::Disconnected(_))
     }
 
-    /// Seconds the server asks to wait before the next try.
+    /// The server's `Retry-After`, in seconds.
     #[must_use]
     pub fn retry_after(&self) -> Option<u64> {
         self.status()?.retry_after_seconds().and_then(|s| u64::try_from(s).ok())
     }
 
-    /// A stream ended that should have gone on.
+    /// A stream ended unexpectedly.
     pub fn disconnected(source: impl Into<IntoSource>) -> Self {
         Error::Disconnected(source.into().into())
     }
@@ -169,7 +169,7 @@ impl Error {
     }
 }
 
-/// An error of a transport with all that is behind it: alone it says little ("client error").
+/// Formats an error with its sources, since a transport's own message says little ("client error").
 pub(crate) fn whole(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -32,14 +32,14 @@ impl ObjectKey {
         Self { namespace: meta.namespace.clone().unwrap_or_default(), name: meta.name.clone().unwrap_or_default() }
     }
 
-    /// What decides its shard: the namespace. Of a key without one it is the name, as a Namespace has it; other keys
-    /// without a namespace are worked on where there is one shard.
+    /// The partition key, which determines the shard: the namespace, or else the name, as for a Namespace. Other
+    /// cluster-scoped keys belong to controllers with a single shard.
     #[must_use]
     pub(crate) fn place(&self) -> &str {
         if self.namespace.is_empty() { &self.name } else { &self.namespace }
     }
 
-    /// Reads `namespace/name` or `name`.
+    /// Parses `namespace/name` or `name`.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         match text.split_once('/') {

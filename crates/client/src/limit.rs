@@ -5,12 +5,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Lets so many through a second, and a burst at once.
+/// A token bucket.
 #[derive(Debug)]
 pub(crate) struct Limiter {
     interval: Duration,
     burst: u32,
-    /// When the bucket would be full if nothing more came; it lies ahead by an interval for each token that is out.
+    /// When the bucket will be full again. Each token taken adds one interval.
     full_at: Mutex<Option<Instant>>,
 }
 

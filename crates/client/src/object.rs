@@ -7,7 +7,7 @@ use trireme_machinery::shard::Identity;
 
 use crate::key::ObjectKey;
 
-/// A resource of an API server: where its objects are found.
+/// An API resource.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ApiResource {
     /// Empty for the core group.
@@ -18,7 +18,7 @@ pub struct ApiResource {
     pub kind: String,
     /// As in "pods".
     pub plural: String,
-    /// Objects lie in namespaces.
+    /// Whether its objects are namespaced.
     pub namespaced: bool,
 }
 
@@ -46,7 +46,7 @@ impl ApiResource {
 pub trait Object: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
     /// The object's metadata.
     fn meta(&self) -> &ObjectMeta;
-    /// The object's metadata, to change it.
+    /// The object's metadata, mutably.
     fn meta_mut(&mut self) -> &mut ObjectMeta;
 
     /// Namespace and name.
@@ -67,15 +67,15 @@ pub trait Object: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
     }
 }
 
-/// What an informer keeps of an object: the object itself, or as much of it as somebody looks at.
+/// What an informer caches: a whole object, or the part that its readers need.
 pub trait Kept: Clone + Send + Sync + DeserializeOwned + 'static {
-    /// What tells it from others.
+    /// Its namespace, name and UID.
     fn identity(&self) -> Identity<'_>;
     /// Its resourceVersion as a revision; 0 when it has none.
     fn revision(&self) -> i64;
     /// It has a deletion timestamp.
     fn is_deleting(&self) -> bool;
-    /// Drops what no informer keeps.
+    /// Drops the fields that no informer caches.
     fn trim(&mut self) {}
 
     /// Namespace and name.
@@ -111,13 +111,13 @@ impl<K: Object> Kept for K {
 
 /// A kind whose resource is known at compile time.
 pub trait Known: Object {
-    /// Where its objects are found.
+    /// Its resource.
     fn resource() -> ApiResource;
 }
 
-/// Whether objects of a k8s-openapi scope lie in namespaces.
+/// Whether a k8s-openapi scope is namespaced.
 pub trait ScopeKind {
-    /// They do.
+    /// True for namespaced kinds.
     const NAMESPACED: bool;
 }
 
@@ -156,7 +156,7 @@ where
     }
 }
 
-/// An object of any kind, whole.
+/// A complete object of any kind.
 #[derive(Debug, Clone, Default)]
 pub struct DynObject {
     meta: ObjectMeta,
@@ -164,10 +164,10 @@ pub struct DynObject {
 }
 
 impl DynObject {
-    /// Takes a JSON object for an object.
+    /// Wraps a JSON object.
     ///
     /// # Errors
-    /// Its metadata cannot be read.
+    /// Its metadata is invalid.
     pub fn new(value: Value) -> Result<Self, serde_json::Error> {
         let meta = match value.get("metadata") {
             Some(meta) => ObjectMeta::deserialize(meta)?,
@@ -226,7 +226,7 @@ impl<'de> Deserialize<'de> for DynObject {
     }
 }
 
-/// An object of any kind of which only the metadata is kept: for what follows every object of a cluster.
+/// The metadata of an object of any kind, for controllers that watch every object in the cluster.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MetaObject {

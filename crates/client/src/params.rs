@@ -13,22 +13,22 @@ pub struct ListParams {
     /// As in `spec.nodeName=n1`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub field_selector: Option<String>,
-    /// Only objects in these shards, as in KEP-5866; a server that does not know it answers with all.
+    /// Only objects in these shards (KEP-5866). A server without that feature returns all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard_selector: Option<String>,
-    /// At most so many; the answer then says how to go on.
+    /// The page size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<i64>,
-    /// Where the list before ended.
+    /// The token from the previous page.
     #[serde(rename = "continue", skip_serializing_if = "Option::is_none")]
     pub continue_token: Option<String>,
-    /// Unset: the newest. "0": whatever the server has at hand.
+    /// Unset for the latest, and "0" for any cached version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource_version: Option<String>,
     /// `Exact` or `NotOlderThan`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource_version_match: Option<String>,
-    /// How long the server may take.
+    /// The server-side timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_seconds: Option<u32>,
 }
@@ -48,7 +48,7 @@ impl ListParams {
         self
     }
 
-    /// At most so many a page.
+    /// Sets the page size.
     #[must_use]
     pub fn limit(mut self, limit: i64) -> Self {
         self.limit = Some(limit);
@@ -60,10 +60,10 @@ impl ListParams {
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PostParams {
-    /// Only try: nothing is kept.
+    /// Do not store the result.
     #[serde(rename = "dryRun", skip_serializing_if = "is_false", serialize_with = "dry_run_all")]
     pub dry_run: bool,
-    /// Who writes, for managedFields; unset: from the user agent.
+    /// The field manager, which defaults to the user agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub field_manager: Option<String>,
     /// `Ignore`, `Warn` or `Strict`.
@@ -75,10 +75,10 @@ pub struct PostParams {
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PatchParams {
-    /// Only try: nothing is kept.
+    /// Do not store the result.
     #[serde(rename = "dryRun", skip_serializing_if = "is_false", serialize_with = "dry_run_all")]
     pub dry_run: bool,
-    /// Who writes, for managedFields. Server-side apply needs it.
+    /// The field manager, which server-side apply requires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub field_manager: Option<String>,
     /// Server-side apply: take fields from other managers.
@@ -108,7 +108,7 @@ pub enum Patch {
 }
 
 impl Patch {
-    /// The content type that says which kind it is.
+    /// The content type of this kind of patch.
     #[must_use]
     pub fn content_type(&self) -> &'static str {
         match self {
@@ -128,18 +128,18 @@ impl Patch {
     }
 }
 
-/// What becomes of what an object owns when it is deleted.
+/// What happens to the dependents of a deleted object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum Propagation {
-    /// It stays, without this owner.
+    /// They stay, without this owner.
     Orphan,
-    /// It is deleted afterwards.
+    /// They are deleted afterwards.
     Background,
-    /// It is deleted first.
+    /// They are deleted first.
     Foreground,
 }
 
-/// What must hold for a delete.
+/// The preconditions of a delete.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Preconditions {
@@ -155,16 +155,16 @@ pub struct Preconditions {
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DeleteParams {
-    /// Seconds the object has to end; unset: its own.
+    /// The grace period, which defaults to the object's own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grace_period_seconds: Option<i64>,
-    /// What becomes of what it owns; unset: the kind's default.
+    /// The propagation policy, which defaults to the kind's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub propagation_policy: Option<Propagation>,
-    /// What must hold.
+    /// The preconditions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preconditions: Option<Preconditions>,
-    /// Only try.
+    /// Do not store the result.
     #[serde(rename = "dryRun", skip_serializing_if = "is_false", serialize_with = "dry_run_all")]
     pub dry_run: bool,
 }
@@ -176,14 +176,14 @@ impl DeleteParams {
         Self { preconditions: Some(Preconditions { uid: Some(uid.into()), resource_version: None }), ..Self::default() }
     }
 
-    /// With this propagation.
+    /// Sets the propagation policy.
     #[must_use]
     pub fn propagation(mut self, propagation: Propagation) -> Self {
         self.propagation_policy = Some(propagation);
         self
     }
 
-    /// With this grace.
+    /// Sets the grace period.
     #[must_use]
     pub fn grace(mut self, seconds: i64) -> Self {
         self.grace_period_seconds = Some(seconds);

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, NodeSelectorTerm, Taint, Toleration};
 use trireme_machinery::placement::{self, Expression, NodeTerm};
 
-/// A term of a node selector, read once.
+/// Parses a node selector term.
 #[must_use]
 pub fn node_term(term: &NodeSelectorTerm) -> NodeTerm {
     fn expressions(all: Option<&Vec<NodeSelectorRequirement>>) -> impl Iterator<Item = Expression<'_>> {
@@ -16,13 +16,13 @@ pub fn node_term(term: &NodeSelectorTerm) -> NodeTerm {
     NodeTerm::new(expressions(term.match_expressions.as_ref()), expressions(term.match_fields.as_ref()))
 }
 
-/// A taint, as the rules take it.
+/// Converts a typed taint.
 #[must_use]
 pub fn taint(taint: &Taint) -> placement::Taint<'_> {
     placement::Taint { key: &taint.key, value: taint.value.as_deref().unwrap_or_default(), effect: &taint.effect }
 }
 
-/// Whether the taint is nothing to a pod that has this toleration.
+/// Whether the toleration tolerates the taint.
 #[must_use]
 pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     let toleration = placement::Toleration {

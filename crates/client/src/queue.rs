@@ -18,16 +18,16 @@ use crate::wake::Wakes;
 const FIRST_RETRY: Duration = Duration::from_millis(5);
 const LONGEST_RETRY: Duration = Duration::from_secs(1000);
 
-/// A key to work on and what woke it.
+/// A queued key and its causes.
 #[derive(Debug, Clone)]
 pub struct Work<K> {
     /// The key.
     pub key: K,
-    /// The causes of what happened to it since it was last worked on.
+    /// The causes of its changes since its last reconciliation.
     pub wakes: Wakes,
 }
 
-/// See the module. Clones are handles of the same queue.
+/// A deduplicating work queue. Clones share it.
 #[derive(Debug)]
 pub struct WorkQueue<K> {
     shared: Arc<Shared<K>>,
@@ -48,7 +48,7 @@ struct Shared<K> {
 #[derive(Debug)]
 struct State<K> {
     ready: VecDeque<K>,
-    /// Keys that want work, with their causes; those that are being worked on are not in `ready`.
+    /// The queued keys with their causes. Those in progress are not in `ready`.
     wanted: HashMap<K, Wakes>,
     active: HashSet<K>,
     delayed: BTreeMap<(Instant, u64), (K, Wakes)>,
@@ -81,13 +81,13 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         Self { shared: Arc::new(Shared { state: Mutex::new(state), changed: Notify::new() }) }
     }
 
-    /// Wants work on a key.
+    /// Queues a key.
     pub fn add(&self, key: K, wakes: impl Into<Wakes>) {
         self.shared.state.lock().want(key, wakes.into());
         self.shared.changed.notify_one();
     }
 
-    /// Wants work on a key after a while; of two waits for a key the shorter holds.
+    /// Queues a key after a delay. Of two delays for one key, the shorter applies.
     pub fn add_after(&self, key: K, delay: Duration, wakes: impl Into<Wakes>) {
         if delay.is_zero() {
             return self.add(key, wakes);
@@ -96,7 +96,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         self.shared.changed.notify_one();
     }
 
-    /// Wants work on a key that failed, after its back-off.
+    /// Queues a failed key after its backoff.
     pub fn add_rate_limited(&self, key: K, wakes: impl Into<Wakes>) {
         let delay = {
             let mut state = self.shared.state.lock();
@@ -107,7 +107,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         self.add_after(key, delay, wakes);
     }
 
-    /// A key succeeded: its next failure starts from the shortest back-off.
+    /// Resets a key's backoff.
     pub fn forget(&self, key: &K) {
         self.shared.state.lock().failures.remove(key);
     }
@@ -118,7 +118,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         self.shared.state.lock().failures.get(key).copied().unwrap_or(0)
     }
 
-    /// The next key to work on; `None` when the queue is closed. [`WorkQueue::done`] must follow.
+    /// The next key, or `None` when the queue is closed. The caller must call [`WorkQueue::done`].
     pub async fn next(&self) -> Option<Work<K>> {
         loop {
             let changed = self.shared.changed.notified();
@@ -150,7 +150,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         }
     }
 
-    /// The work on a key ended; if it was wanted meanwhile it is given out again.
+    /// Finishes a key. If it was added meanwhile, it is queued again.
     pub fn done(&self, key: &K) {
         let mut state = self.shared.state.lock();
         state.active.remove(key);
@@ -161,8 +161,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         }
     }
 
-    /// Forgets keys that wait. One that is being worked on stays so until [`WorkQueue::done`]; what it was wanted for
-    /// meanwhile is forgotten too.
+    /// Removes the matching keys. One in progress stays busy until [`WorkQueue::done`], but is not queued again.
     pub fn drop_keys(&self, is_meant: impl Fn(&K) -> bool) {
         let mut state = self.shared.state.lock();
         state.ready.retain(|key| !is_meant(key));
@@ -172,19 +171,19 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         state.failures.retain(|key, _| !is_meant(key));
     }
 
-    /// Nothing is given out any more.
+    /// Closes the queue.
     pub fn close(&self) {
         self.shared.state.lock().closed = true;
         self.shared.changed.notify_waiters();
     }
 
-    /// How many keys wait for work now.
+    /// The number of keys that are ready.
     #[must_use]
     pub fn len(&self) -> usize {
         self.shared.state.lock().ready.len()
     }
 
-    /// No key waits for work now.
+    /// Whether no key is ready.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -308,7 +307,7 @@ mod tests {
         assert_eq!(queue.next().await.unwrap().key, "a");
         queue.add("a", Wakes::default());
         queue.drop_keys(|key| key.starts_with('a') || *key == "b");
-        // Wanted anew while the work that was dropped has not ended.
+        // Added again while its dropped work is still running.
         queue.add("a", Wakes::default());
         assert_eq!(queue.next().await.unwrap().key, "c");
         assert!(tokio::time::timeout(Duration::from_secs(5), queue.next()).await.is_err());

@@ -28,30 +28,30 @@ use crate::tasks::Tasks;
 
 /// The annotation that holds the revision.
 pub const REVISION: &str = "trireme.dev/synced-revision";
-/// The label that says whose Lease it is: `proxy` or `dns`.
+/// The label with the Lease's role: `proxy` or `dns`.
 pub const ROLE: &str = "trireme.dev/lease";
-/// Where the Leases lie.
+/// The namespace of the Leases.
 pub const NAMESPACE: &str = "kube-system";
-/// A Lease that was not renewed for this long is a silent component's.
+/// A component that has not renewed for this long counts as unavailable.
 pub const DURATION: Duration = Duration::from_secs(30);
 
 /// How often a Lease is renewed.
 const RENEWAL: Duration = Duration::from_secs(10);
-/// What changes within this time is told together.
+/// Changes within this time are reported together.
 const PAUSE: Duration = Duration::from_secs(1);
-/// So many renewals between the regular ones follow one another; each regular one allows one more.
+/// The burst of early renewals. Each regular renewal allows one more.
 const EARLY: u32 = 5;
 
-/// Whose Lease it is.
+/// Identifies the Lease's component.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// What it is: `proxy` or `dns`.
+    /// `proxy` or `dns`.
     pub role: &'static str,
     /// Where it runs: the name of a node or host.
     pub host: String,
-    /// The nodes that are known; with the node of this name the Lease is removed.
+    /// If this has a Node named `host`, the Lease is deleted with it.
     pub nodes: Option<Store<Node>>,
-    /// Time.
+    /// The clock.
     pub clock: Clock,
 }
 
@@ -62,7 +62,7 @@ impl Settings {
         format!("trireme-{}-{}", self.role, self.host)
     }
 
-    /// The Lease as it is to be written; `before` is what is there.
+    /// The Lease to write. `before` is the existing one.
     fn lease(&self, before: Option<&Lease>, revision: i64, now: Timestamp) -> Lease {
         let node = self.nodes.as_ref().and_then(|nodes| nodes.find("", &self.host));
         let owner = node.map(|node| OwnerReference {
@@ -94,21 +94,21 @@ impl Settings {
     }
 }
 
-/// Up to which revision an informer has seen everything that was written before this call. Only a server of ours can be
-/// asked for that; with another one it is what its events have told so far.
+/// A revision up to which the informer has seen everything written before this call. Only Trireme's API server can
+/// confirm that; with another, it is the revision of the last event.
 pub async fn seen<K: Kept>(client: &Client, informer: &Informer<K>) -> i64 {
     if client.fences() { informer.refresh().await } else { informer.revision() }
 }
 
-/// Handle of the task that renews.
+/// A handle to the task that renews the Lease.
 #[derive(Debug, Clone)]
 pub struct Synced {
     changed: Arc<Notify>,
 }
 
 impl Synced {
-    /// Starts to renew. `reach` waits until everything that was written before it was called is in effect, and says up to
-    /// which revision that is; it may be dropped while it waits.
+    /// Starts renewing. `reach` waits until everything written before its call is in effect, and returns that revision.
+    /// It must be cancel safe.
     #[must_use]
     pub fn start<F, R>(client: &Client, settings: Settings, tasks: &Tasks, reach: F) -> Self
     where
@@ -121,7 +121,7 @@ impl Synced {
         Self { changed }
     }
 
-    /// Something new is in effect: it is told soon.
+    /// Reports soon that a change has taken effect.
     pub fn changed(&self) {
         self.changed.notify_one();
     }
@@ -132,7 +132,7 @@ struct Writer {
     settings: Settings,
     written: Option<Lease>,
     revision: i64,
-    /// A refusal was logged, and the Lease was not renewed since.
+    /// A rejection has been logged since the last renewal.
     told: bool,
 }
 
@@ -144,14 +144,14 @@ impl Writer {
     {
         let mut early = EARLY;
         loop {
-            // What cannot be put into effect does not hold the renewal up.
+            // A change that cannot be applied must not delay the renewal.
             if let Ok(revision) = timeout(RENEWAL / 2, reach()).await {
                 self.revision = self.revision.max(revision);
             }
             let renewed = self.try_renew(early == 0).await;
             tokio::select! {
                 () = tokio::time::sleep(RENEWAL) => early = EARLY.min(early + 1),
-                // What failed is tried again soon, out of the same bound.
+                // A failure is retried soon, within the same burst limit.
                 () = async { if renewed { changed.notified().await } }, if early > 0 => {
                     early -= 1;
                     tokio::time::sleep(PAUSE).await;
@@ -160,7 +160,7 @@ impl Writer {
         }
     }
 
-    /// Renews the Lease if it can be. A refusal is news once it `lasts`: a cluster that starts has no roles yet.
+    /// Tries to renew the Lease. A rejection is logged only if it `lasts`, since a starting cluster has no roles yet.
     async fn try_renew(&mut self, lasts: bool) -> bool {
         match timeout(RENEWAL / 2, self.renew()).await {
             Ok(Ok(())) => {
@@ -184,7 +184,7 @@ impl Writer {
         }
         let lease = self.settings.lease(self.written.as_ref(), self.revision, self.settings.clock.now());
         let params = PostParams::default();
-        // After a failure it is read anew.
+        // After a failure it is read again.
         let written = match self.written.take() {
             Some(_) => self.leases.update(&params, &lease).await?,
             None => self.leases.create(&params, &lease).await?,

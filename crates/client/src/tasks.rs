@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use trireme_service::tasks::{self as service, OnPanic};
 
-/// Starts tasks that end when the component shuts down.
+/// Spawns tasks that stop when the component shuts down.
 #[derive(Debug, Clone)]
 pub struct Tasks {
     service: service::Tasks,
@@ -26,14 +26,15 @@ impl Default for Tasks {
 }
 
 impl Tasks {
-    /// Tasks of no service, which end with `token`. A service makes them of its own, or nobody would hear of a panic.
+    /// Tasks outside a service, which stop with `token`. A service must derive them from its own, so that it notices
+    /// panics.
     #[must_use]
     pub fn new(token: CancellationToken) -> Self {
         service::Tasks::new(token).into()
     }
 
-    /// Runs `future` until it ends or the component shuts down. If it panics the service can't go on: what others wait
-    /// for would never come.
+    /// Runs `future` until it finishes or the component shuts down. A panic stops the service, since other tasks would
+    /// wait forever.
     pub fn spawn<F>(&self, name: impl Into<Cow<'static, str>>, future: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -41,7 +42,7 @@ impl Tasks {
         self.service.spawn_until_shutdown(name, OnPanic::Shutdown, future);
     }
 
-    /// Runs `future`, which looks at the token itself, to its end.
+    /// Runs `future` to completion. It must watch the token itself.
     pub(crate) fn spawn_to_end<F>(&self, name: &'static str, future: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -49,13 +50,13 @@ impl Tasks {
         self.service.spawn(name, OnPanic::Shutdown, future);
     }
 
-    /// The token that ends them.
+    /// The token that stops the tasks.
     #[must_use]
     pub fn token(&self) -> &CancellationToken {
         self.service.shutdown()
     }
 
-    /// Ends all tasks and waits for them: for those of no service.
+    /// Stops all tasks and waits for them. For tasks outside a service.
     pub async fn shutdown(&self) {
         self.token().cancel();
         self.service.finish(Duration::MAX).await;

@@ -18,7 +18,7 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, 
     if all.is_empty() { Err(Error::Config(format!("{what}: no certificate in it"))) } else { Ok(all) }
 }
 
-/// The client's half of TLS as the configuration says.
+/// Builds the TLS configuration.
 pub(crate) fn client_config(config: &Config) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()

@@ -15,15 +15,15 @@ use crate::context;
 use crate::error::Error;
 use crate::params::PostParams;
 
-/// A file's token is read again when it is this old: kubelets renew projected tokens long before they expire.
+/// A token file is read again after this time. Kubelets renew projected tokens long before they expire.
 const FRESH: Duration = Duration::from_secs(60);
-/// How long a requested token is to live. It is asked for again after four fifths of that.
+/// The lifetime of a requested token. It is renewed after four fifths of that.
 const LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Gives the token to send.
+/// Provides the bearer token.
 pub(crate) struct Bearer {
     source: Source,
-    /// The header and until when it is used. Whoever needs a new one waits for the one who asks.
+    /// The header and its refresh time. Concurrent callers share one refresh.
     cached: Mutex<Option<(Instant, String)>>,
 }
 
@@ -33,7 +33,7 @@ enum Source {
     Requested(Box<Account>),
 }
 
-/// A service account, and a client that may ask for its tokens.
+/// A service account, and a client that may request its tokens.
 #[derive(Debug)]
 struct Account {
     asker: Client,
@@ -42,7 +42,7 @@ struct Account {
 }
 
 impl std::fmt::Debug for Bearer {
-    /// Where the token comes from, not what it is.
+    /// Never prints the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match &self.source {
             Source::Fixed(_) => "Bearer of a fixed token",
@@ -61,7 +61,7 @@ impl Bearer {
         Self { source, cached: Mutex::new(None) }
     }
 
-    /// Tokens of a service account, asked for by TokenRequest. The account is made if it is not there.
+    /// Tokens of a service account, by TokenRequest. A missing account is created.
     pub(crate) fn requested(asker: Client, namespace: &str, name: &str) -> Self {
         let account = Account { asker, namespace: namespace.to_owned(), name: name.to_owned() };
         Self { source: Source::Requested(Box::new(account)), cached: Mutex::new(None) }
@@ -82,7 +82,7 @@ impl Bearer {
             Source::Fixed(header) => Ok((FRESH, header.clone())),
             Source::File(path) => read(path).map(|token| (FRESH, token)),
             Source::Requested(account) => {
-                // It is asked for while something is reconciled, and the account lies in another shard.
+                // This runs during a reconciliation, whose fence does not cover the account's shard.
                 let token = context::apart(account.token()).await;
                 token.map(|token| (LIFETIME * 4 / 5, token))
             }
@@ -92,13 +92,13 @@ impl Bearer {
                 *cached = Some((Instant::now() + lifetime, header.clone()));
                 Ok(header)
             }
-            // A token that could be had before may still be good: the server decides.
+            // The previous token may still be valid, so let the server decide.
             (Err(_), Some((_, header))) => Ok(header.clone()),
             (Err(error), None) => Err(error),
         }
     }
 
-    /// The server refused the token: the next call has a new one.
+    /// The server rejected the token, so the next call gets a new one.
     pub(crate) async fn refused(&self) {
         *self.cached.lock().await = None;
     }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use trireme_telemetry::{Cause, Parent, TraceParent};
 
-/// So many causes are remembered of one wake; a key that is woken more often keeps the newest.
+/// The number of causes kept per key. The newest are kept.
 const KEPT: usize = 16;
 
-/// The causes that woke a key, merged.
+/// The merged causes that queued a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wakes {
     causes: Vec<Cause>,
@@ -27,7 +27,7 @@ impl Wakes {
         &self.causes
     }
 
-    /// Adds the causes of another wake.
+    /// Adds the causes of another trigger.
     pub fn merge(&mut self, other: Wakes) {
         for cause in other.causes {
             if !self.causes.contains(&cause) {
@@ -40,7 +40,7 @@ impl Wakes {
         }
     }
 
-    /// The newest cause alone and not as an intent: what a delayed second look belongs to.
+    /// Only the newest cause, and not as an intent, for a delayed requeue.
     #[must_use]
     pub fn aftermath(&self) -> Wakes {
         let newest = self.causes.iter().filter(|c| c.cause.is_some()).max_by_key(|c| c.cause_time);
@@ -62,7 +62,7 @@ pub struct Reacted {
 }
 
 impl Reacted {
-    /// The key has reacted to these.
+    /// Records that the key has reacted to these causes.
     pub fn note(&mut self, wakes: &Wakes) {
         for intent in wakes.causes.iter().filter_map(|c| c.intent) {
             if !self.intents.contains(&intent) {
@@ -75,9 +75,9 @@ impl Reacted {
     }
 }
 
-/// The parent and the links of a reaction: a child of the newest intent among what woke the key that it has not yet
-/// reacted to, else of the newest cause; the others are links. What is older than `window` (at `now`, nanoseconds since
-/// the epoch) is a link of a root.
+/// Chooses a reconciliation's parent span: the newest intent that the key has not reacted to, or else the newest cause.
+/// The other causes become links. If it is older than `window` at `now` (nanoseconds since the epoch), the span is a
+/// root with links.
 #[must_use]
 pub fn parent(wakes: &Wakes, reacted: &Reacted, now: i64, window: Duration) -> (Parent, Vec<TraceParent>) {
     let oldest = now.saturating_sub(i64::try_from(window.as_nanos()).unwrap_or(i64::MAX));

@@ -1,4 +1,4 @@
-//! A diagnosis: the component that blocks an object, the reason, the start time and the evidence.
+//! A diagnosis: the component at fault, the reason, its start time and the evidence.
 
 use std::fmt;
 

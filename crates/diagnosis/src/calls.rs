@@ -1,4 +1,4 @@
-//! Failures of the caller's own requests.
+//! Diagnoses the failures of the caller's own API requests.
 
 use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::time;

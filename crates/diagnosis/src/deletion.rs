@@ -1,4 +1,4 @@
-//! An object whose deletion is blocked.
+//! Finds what blocks the deletion of an object.
 
 use serde_json::{Value, json};
 use trireme_machinery::time;

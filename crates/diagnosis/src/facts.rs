@@ -1,4 +1,4 @@
-//! The input of a diagnosis.
+//! The objects and API results that the rules work from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Liveness of components: the scheduler and controllers by their leader Leases, proxies and DNS servers by their own.
+//! Checks the heartbeats of the scheduler, the controllers, the proxies and the DNS servers in their Leases.
 
 use jiff::Timestamp;
 

@@ -1,4 +1,4 @@
-//! A node: its heartbeat, and what its kubelet reports about the runtime and the network.
+//! Diagnoses a node: its kubelet's heartbeats, its runtime and its network.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! An untyped object, with accessors for the fields that all kinds share.
+//! An untyped object, with the accessors that all rules use.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Finds the component behind a rejection from its message: in a response, or in a controller's event or condition.
+//! Identifies the component that rejected a request from the error message, whether the caller or a controller received it.
 
 use crate::answer::{Answer, Component};
 use crate::words::{between, flag, quoted};

@@ -1,4 +1,4 @@
-//! The store: without a quorum of its members what is read may be old, and nothing can be written.
+//! Detects a store without a quorum, which may serve stale reads and accepts no writes.
 
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;

@@ -1,4 +1,4 @@
-//! Helpers for parsing and building sentences.
+//! Helpers for composing messages.
 
 use jiff::Timestamp;
 use trireme_machinery::time;

@@ -1,4 +1,4 @@
-//! Workloads: blocked by their controller, by admission of their Pods, or by the Pods themselves.
+//! Diagnoses a workload: its controller, the creation of its Pods, or the Pods themselves.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! The frames that a server of HTTP/2 writes, as far as to know where one more fits between them.
+//! Tracks the frame boundaries in an HTTP/2 server's output.
 //!
-//! Actix never tells a client to take another connection. So that [`retire`] can, GOAWAY is put into what it writes.
+//! Actix never sends GOAWAY, so [`retire`] inserts one between two frames.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};

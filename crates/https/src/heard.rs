@@ -1,6 +1,6 @@
-//! A connection whose first head is looked at before anybody else reads it.
+//! Inspects the head of a connection's first request before actix reads it.
 //!
-//! Later heads pass as they are. Clients open a connection for each upgrade to SPDY, since what comes out of it is no HTTP.
+//! Later requests pass unchanged. Clients open a new connection for each SPDY upgrade.
 
 use std::cell::Cell;
 use std::io;

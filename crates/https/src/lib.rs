@@ -1,13 +1,11 @@
-//! HTTPS by actix-web, and connections that become something else.
+//! HTTPS with actix-web, and connection upgrades.
 //!
-//! `exec`, `attach`, `port-forward` and proxies turn a connection into a WebSocket or, for clients of before Kubernetes
-//! 1.31 and for stock API servers, into SPDY/3.1. Actix knows the first only: what follows any other head it takes for more
-//! requests. So the first head of a connection is looked at before actix reads it (`heard`), and one that asks for SPDY
-//! reaches it as one that asks for a WebSocket. [`Upgrade::asked`] tells the application which of them it was.
+//! `exec`, `attach`, `port-forward` and proxies upgrade a connection to WebSocket or, for clients before Kubernetes 1.31
+//! and for kube-apiserver, to SPDY/3.1. Actix supports only the former. So a connection's first request is inspected
+//! (`heard`), and a SPDY upgrade is presented to actix as a WebSocket one. [`Upgrade::asked`] returns the original
+//! protocol, and [`follow`] relays the stream to a backend without parsing it.
 //!
-//! Nobody here reads what then passes: [`follow`] joins the connection with that to a backend which speaks the protocol.
-//!
-//! Clients of HTTP/2 are sent elsewhere by [`retire`], for which actix has no way either (`frames`).
+//! [`retire`] makes an HTTP/2 client reconnect, which actix cannot do either (`frames`).
 
 mod frames;
 mod heard;

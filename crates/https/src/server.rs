@@ -1,4 +1,4 @@
-//! The server: what actix-web's `HttpServer` puts together for HTTPS, with a look at the first head between.
+//! An HTTPS server like actix-web's `HttpServer`, which also inspects each connection's first request.
 
 use std::fmt;
 use std::io;

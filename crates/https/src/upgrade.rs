@@ -1,4 +1,4 @@
-//! Requests to upgrade, passed on to whoever speaks the protocol.
+//! Forwards upgrade requests to a backend.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ use trireme_https::{Settings, Upgrade, serve};
 use trireme_service::tls::{self, ClientAuth, Identity};
 
 /// How long anything here may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a connection is remembered by.
 struct Port(u16);
@@ -42,7 +42,7 @@ fn beside(test: impl AsyncFnOnce(u16)) {
         let tls = tls::server_config(&identity, &ClientAuth::None, tls::ALPN_HTTP).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let settings = Settings { workers: 1, keep_alive: PATIENCE, head: PATIENCE, shutdown: 0, retires: false };
+        let settings = Settings { workers: 1, keep_alive: TIMEOUT, head: TIMEOUT, shutdown: 0, retires: false };
         let server = serve(
             listener,
             &tls,
@@ -55,7 +55,7 @@ fn beside(test: impl AsyncFnOnce(u16)) {
         .unwrap();
         let handle = server.handle();
         actix_web::rt::spawn(server);
-        timeout(PATIENCE, test(port)).await.expect("the test takes too long");
+        timeout(TIMEOUT, test(port)).await.expect("the test takes too long");
         handle.stop(false).await;
     });
 }

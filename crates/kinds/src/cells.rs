@@ -1,4 +1,4 @@
-//! What stands in the cells of Tables.
+//! Formats table cells.
 
 use jiff::Timestamp;
 use serde_json::Value;

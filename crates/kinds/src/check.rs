@@ -1,4 +1,4 @@
-//! What validation is written in: a value with its path, and the few things that are said of most fields.
+//! The building blocks of validation: a value with its path, and the common checks.
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

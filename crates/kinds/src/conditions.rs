@@ -1,4 +1,4 @@
-//! What is wrong with conditions of the standard form, `metav1.Condition` (upstream's `ValidateConditions`).
+//! Validates conditions of the standard form, `metav1.Condition` (upstream's `ValidateConditions`).
 
 use std::collections::HashSet;
 

@@ -1,7 +1,7 @@
-//! What clients say of a stream or of a request to a proxy, as an object: `PodExecOptions` and its like.
+//! The options of streams and proxy requests, such as `PodExecOptions`.
 //!
-//! It comes in the query, so no document describes these types, and the large table of facts has none of them. Admission sees
-//! them, and may change them.
+//! They arrive in the query, so they are neither published nor in the schema table. Admission plugins see them and may
+//! change them.
 
 use std::sync::{Arc, LazyLock};
 

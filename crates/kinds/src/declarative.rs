@@ -1,4 +1,5 @@
-//! Rules that upstream declares by tags on its types (`api/validate`): they are worded otherwise than its handwritten ones.
+//! The validations that upstream generates from tags on its types (`api/validate`). Their messages differ from the
+//! handwritten ones.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;

@@ -1,4 +1,4 @@
-//! The rules of a kind that takes a few functions to state: most kinds have a table and a validation, and nothing else.
+//! Hooks assembled from a few functions, since most kinds have only a table and a validator.
 
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;

@@ -1,4 +1,4 @@
-//! Small words that defaults are written in.
+//! Helpers for setting defaults.
 
 use serde_json::{Map, Value};
 use trireme_machinery::schema::zero::is_empty;

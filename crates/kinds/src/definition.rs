@@ -1,4 +1,4 @@
-//! How a built-in kind is declared: one expression that reads like the facts it states.
+//! A builder that declares a built-in kind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Fields of features that Kubernetes 1.37 has off by default: it takes them, and drops them before it stores an object.
+//! Drops the fields of features that are disabled by default in Kubernetes 1.37, as upstream does before storing an object.
 
 use serde_json::{Map, Value};
 use trireme_machinery::schema::{Schema, TypeId};

@@ -1,8 +1,8 @@
-//! Empty lists and maps that a client sent, for the rules that ask whether one was sent at all.
+//! Records the empty lists and maps that a client sent.
 //!
-//! Encoded, an empty list is as good as none, and so [`Kind::decode`] drops it. But Go's structures have both `[]` and `nil`, and
-//! some of upstream's defaults and validation tell them apart: `claims: []` is refused where nothing may be claimed, and a
-//! refusal shows what was sent. Which fields these are is known of each kind; nothing else of an object is looked at.
+//! [`Kind::decode`] drops them, as the encoding does. But Go distinguishes `[]` from `nil`, and so do some of upstream's
+//! defaults and validators: `claims: []` is rejected where claims are forbidden, and errors quote what was sent. Only the
+//! fields that matter for a kind are inspected.
 
 use std::borrow::Cow;
 use std::fmt::Display;

@@ -1,4 +1,4 @@
-//! What a kind adds to its schema: the rules that facts cannot state.
+//! A kind's rules that its schema cannot express.
 
 use std::collections::BTreeMap;
 use std::fmt;

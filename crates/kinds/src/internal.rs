@@ -1,7 +1,7 @@
-//! Values as the API server's own structures print them: some refusals show an object as a whole, or what became of it.
+//! Prints values as upstream's internal types do, for errors that quote a whole object or a diff.
 //!
-//! Upstream keeps objects in structures without JSON names. Their fields stand in the order of their declaration, under Go's names,
-//! and all of them, given or not; only what comes from `apimachinery` (metadata, label selectors) looks as clients write it.
+//! Those types have no JSON names: all fields appear, in declaration order, under their Go names. Only the types from
+//! `apimachinery`, such as metadata and label selectors, look as clients write them.
 
 use serde_json::{Map, Value};
 use trireme_machinery::schema::{Object, Presence, Schema, Shape, TypeId, zero};

@@ -1,7 +1,7 @@
-//! IP addresses and ranges, as fields hold them (upstream's `util/validation/ip.go`, with `StrictIPCIDRValidation`).
+//! Validates IP addresses and CIDRs (upstream's `util/validation/ip.go`, with `StrictIPCIDRValidation`).
 //!
-//! Forms that programs read differently (`010.0.0.1`, `::ffff:10.0.0.1`, `10.0.0.1/8`) were valid once. They are refused now,
-//! but an object that has them may [keep](tolerate) them.
+//! Ambiguous forms (`010.0.0.1`, `::ffff:10.0.0.1`, `10.0.0.1/8`) used to be valid. They are rejected now, but an existing
+//! object may [keep](tolerate) them.
 
 use std::collections::HashSet;
 use std::net::IpAddr;

@@ -1,15 +1,15 @@
-//! The table of built-in kinds: scope, names, schema, defaults, validation, columns, subresources.
+//! The built-in kinds: scope, names, schema, defaults, validation, columns and subresources.
 //!
-//! A [`Kind`] is a *schema* (facts, see `trireme_machinery::schema`) and [`Hooks`] (the rules that facts cannot state).
-//! The facts of the built-in kinds are one committed table (`facts.txt`, made by `cargo xtask facts` from the Go types of
-//! Kubernetes), the rules are one file a kind. A CustomResourceDefinition makes the same two things at run time ([`custom`]) and
-//! is [inserted](Registry::insert) beside them, so a custom resource and a Pod take one path.
+//! A [`Kind`] is a schema (see `trireme_machinery::schema`) and [`Hooks`] for the rules that a schema cannot express. The
+//! built-in schemas are in `facts.txt`, which `cargo xtask facts` generates from Kubernetes' Go types, and the hooks are in
+//! one file per kind. A CustomResourceDefinition yields both at run time ([`custom`]) and is [inserted](Registry::insert)
+//! alongside, so a custom resource takes the same path as a Pod.
 //!
-//! A request goes through a kind in this order: [`Kind::decode`] → [`Kind::default`] → [`Kind::prepare_create`] (or
-//! `prepare_update`, `prepare_subresource`) → admission → [`Kind::validate_create`] (or `validate_update`, …) → the store.
+//! A write passes through [`Kind::decode`] → [`Kind::default`] → [`Kind::prepare_create`] (or `prepare_update`,
+//! `prepare_subresource`) → admission → [`Kind::validate_create`] (or `validate_update`, …) → the store.
 //!
-//! Invariants: nothing here does I/O or knows a request's transport; hooks never panic, whatever the object holds; an object is
-//! a `serde_json::Value` throughout and nothing is serialised from a typed view.
+//! Invariants: nothing here does I/O or depends on the transport; hooks never panic; objects stay `serde_json::Value`s and
+//! are never serialized from a typed view.
 
 mod builtin;
 mod cells;

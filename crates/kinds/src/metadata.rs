@@ -1,4 +1,4 @@
-//! What is wrong with metadata, whatever the kind.
+//! Validates metadata, whatever the kind.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! Where certain fields lie below a kind. They are looked up in its schema once, so that no object need be searched for them.
+//! Precomputes the paths of certain fields from a kind's schema, so that objects need not be searched.
 
 use trireme_machinery::schema::{Schema, Shape, TypeId};
 

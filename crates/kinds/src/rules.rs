@@ -1,4 +1,4 @@
-//! What a kind states about itself that needs no code.
+//! The declarative properties of a kind.
 
 use trireme_machinery::names;
 use trireme_machinery::path::Path;

@@ -1,4 +1,4 @@
-//! Names of signers, and of the ClusterTrustBundles that they vouch for.
+//! Validates signer names, and the names of their ClusterTrustBundles.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;

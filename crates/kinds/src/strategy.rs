@@ -1,4 +1,4 @@
-//! How an object is updated through a subresource: what is put back, what is completed, what is checked.
+//! The update strategy of a subresource: the fields that it resets, prepares and validates.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What is wrong with what the workloads have alike: selectors and templates, replicas, numbers that may be percentages.
+//! Validators that workloads share: selectors, templates, replicas and percentages.
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

@@ -1,4 +1,4 @@
-//! The EncryptionConfiguration file: how the API server seals Secrets in the store. A stock API server takes it too.
+//! Generates the EncryptionConfiguration with which the API server encrypts Secrets. kube-apiserver accepts it too.
 
 use std::path::Path;
 

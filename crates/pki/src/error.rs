@@ -1,4 +1,4 @@
-//! What can go wrong while making or reading keys and certificates.
+//! Errors of generating and loading keys and certificates.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Who is who: the identities of a cluster, by Kubernetes' names.
+//! The identities in a cluster, with Kubernetes' names.
 
 /// Which of the cluster's authorities signs an identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
-//! Private keys as others write them.
+//! Converts private keys to PKCS#8.
 //!
-//! kubeadm and older programs write PKCS#1 (`RSA PRIVATE KEY`) and SEC 1 (`EC PRIVATE KEY`), newer ones PKCS#8 (`PRIVATE KEY`);
-//! openssl puts a section with the curve before the second. What signs here takes PKCS#8, which is an envelope around either.
+//! kubeadm and older tools write PKCS#1 (`RSA PRIVATE KEY`) and SEC 1 (`EC PRIVATE KEY`), and openssl precedes the latter
+//! with the curve's parameters. The signer takes only PKCS#8 (`PRIVATE KEY`), which wraps either.
 
 use rcgen::KeyPair;
 use rustls_pki_types::pem::{PemObject as _, SectionKind};

@@ -1,6 +1,6 @@
-//! Requests for certificates (PKCS#10), and the certificates that answer them.
+//! Signs certificate requests (PKCS#10).
 //!
-//! Subject and key are copied as they were asked for, byte for byte: who is in several groups has several organizations.
+//! The subject and the key are copied byte for byte, since a member of several groups has several organizations.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Says in ValidatingAdmissionPolicies which of their expressions do not fit the kinds that they name.
+//! Type-checks the expressions of ValidatingAdmissionPolicies, and reports warnings in their status.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ struct Policies {
     definitions: Api<DynObject>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let policies = cluster.admission_policies();
     let controller = cluster.leading(NAME).watch(&policies, |policy| vec![policy.key()]);
@@ -29,7 +29,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// Whether the policy was looked at since its last change.
+/// Whether the status reflects the policy's current generation.
 fn is_told(policy: &ValidatingAdmissionPolicy) -> bool {
     let seen = policy.status.as_ref().and_then(|status| status.observed_generation);
     seen.unwrap_or_default() >= policy.metadata.generation.unwrap_or_default()
@@ -43,7 +43,7 @@ impl Policies {
         if groups.iter().all(|group| group == "*" || kinds.has_group(group)) {
             return Ok(kinds);
         }
-        // They are large, and policies change rarely: nobody keeps them here.
+        // Definitions are large and policies rarely change, so they are not cached.
         for definition in self.definitions.list(&ListParams::default()).await?.items {
             let named = definition.value()["spec"]["group"].as_str().is_some_and(|of| groups.iter().any(|g| g == of));
             let defined = if named { custom::define(definition.value()) } else { None };
@@ -53,7 +53,7 @@ impl Policies {
     }
 }
 
-/// What a policy's status says of its types.
+/// Computes a policy's `status.typeChecking`.
 fn status(policy: &Value, kinds: &Registry, generation: i64) -> Value {
     let warnings = typing::warnings(policy, kinds).into_iter();
     let warnings: Vec<Value> =

@@ -1,9 +1,8 @@
-//! What the controllers of one worker share: the client, the shard leases, the clock, and the informers.
+//! The state that one worker's controllers share: the client, the shard leases, the clock and the informers.
 //!
-//! There are two kinds of controllers. Those whose keys and writes lie in one namespace work in the worker's *shards*
-//! ([`Cluster::controller`]), and the informers they share have the objects of these shards alone. The others
-//! ([`Cluster::leading`]) look at the whole cluster; one worker runs them, the *leader*, and their informers are empty
-//! everywhere else. Those that look at what is many keep little of it. Nodes every worker has.
+//! A controller whose keys and writes are namespaced runs in the worker's *shards* ([`Cluster::controller`]), and its
+//! informers cache only those shards. A cluster-wide controller ([`Cluster::leading`]) runs only on the *leader*, and its
+//! informers are empty on other workers. Every worker caches all Nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,7 +49,7 @@ pub(crate) const VOLUME_CLAIM: &str = "claim";
 /// Index of EndpointSlices by `namespace/service`.
 pub(crate) const SLICE_SERVICE: &str = "service";
 
-/// Where the pods without a controller of a namespace are in [`POD_CONTROLLER`].
+/// The [`POD_CONTROLLER`] index value of a namespace's orphans.
 pub(crate) fn orphans_of(namespace: &str) -> String {
     format!("orphans/{namespace}")
 }
@@ -62,18 +61,18 @@ pub(crate) fn candidate_pods(pods: &Store<Pod>, owner: &impl Kept) -> Vec<Arc<Po
     candidates
 }
 
-/// See the module. Clones are the same.
+/// The state that a worker's controllers share. Clones share it too.
 #[derive(Clone)]
 pub(crate) struct Cluster {
-    /// With this controllers write: as their service account.
+    /// The client for writes, which acts as the controller's service account.
     pub(crate) client: Client,
-    /// With this informers read, for all controllers.
+    /// The client of all informers.
     reader: Client,
     accounts: Option<ServiceAccounts>,
     pub(crate) clock: Clock,
     pub(crate) tasks: Tasks,
     pub(crate) config: Arc<Config>,
-    /// None: this is the only worker.
+    /// `None` if this is the only worker.
     leases: Option<Leases>,
     informers: Arc<Informers>,
     /// The leader's cluster-wide informers of kinds that are also cached by shard.
@@ -93,7 +92,7 @@ impl Cluster {
         Self { client, reader, accounts, clock: Clock::system(), tasks, config, leases, informers, cluster_wide }
     }
 
-    /// The same for a controller that writes as this service account of kube-system.
+    /// A clone whose writes use this service account in kube-system.
     pub(crate) fn acting_as(&self, account: &str) -> Self {
         let client = match &self.accounts {
             Some(accounts) => accounts.client("kube-system", account),
@@ -102,7 +101,7 @@ impl Cluster {
         Self { client, ..self.clone() }
     }
 
-    /// A controller in the worker's shards: its keys are in namespaces, or are their names, and so is what it writes.
+    /// A sharded controller. Its keys and writes must be namespaced, or be Namespaces.
     pub(crate) fn controller(&self, name: &'static str) -> Controller {
         self.under(name, self.leases.as_ref().map(|leases| &leases.shards))
     }
@@ -128,17 +127,17 @@ impl Cluster {
         EventRecorder::new(&self.client, component, "", &self.clock, &self.tasks)
     }
 
-    /// How many objects there are in each of the worker's shards, of the kinds that most work is about.
+    /// The number of objects in each of the worker's shards, for the kinds that cause most work.
     pub(crate) fn weights(&self) -> BTreeMap<u32, u64> {
         let counts = [
-            // Where something can be made something will be: shared before there is work, it need not move during it.
+            // Counting namespaces balances the shards before work arrives, so that they need not move during it.
             self.informers.started::<Namespace>().as_ref().map(Informer::counts),
             self.informers.started::<Pod>().as_ref().map(Informer::counts),
             self.informers.started::<Deployment>().as_ref().map(Informer::counts),
             self.informers.started::<Service>().as_ref().map(Informer::counts),
         ];
         let counts: Vec<_> = counts.into_iter().flatten().collect();
-        // Only of shards in which all were counted.
+        // Only shards that every informer has counted.
         let known = counts.first().into_iter().flat_map(BTreeMap::keys);
         let sum = |shard: &u32| counts.iter().map(|count| count.get(shard).copied()).sum::<Option<u64>>();
         known.filter_map(|shard| Some((*shard, sum(shard)?))).collect()
@@ -157,7 +156,7 @@ impl Cluster {
         }
     }
 
-    /// The objects of a resource, as `informer` wants them: for one controller.
+    /// An unshared informer of the worker's shards, configured by `informer`.
     pub(crate) fn in_shards<K: Kept>(
         &self,
         resource: &ApiResource,
@@ -248,7 +247,7 @@ impl Cluster {
         self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
-    /// The ConfigMaps that hold the certificate authority, one a namespace: for one controller.
+    /// An unshared informer of each namespace's root CA ConfigMap.
     pub(crate) fn root_cas(&self) -> Informer<ConfigMap> {
         let name = format!("metadata.name={}", crate::root_ca::CONFIG_MAP);
         self.sharded().fields(name).start(&self.tasks)
@@ -258,14 +257,14 @@ impl Cluster {
         self.informers.shared(|| self.sharded().start(&self.tasks))
     }
 
-    /// The Secrets that hold service account tokens: for one controller.
+    /// An unshared informer of service account token Secrets.
     pub(crate) fn token_secrets(&self) -> Informer<Secret> {
         self.sharded().fields(format!("type={}", token_secrets::TYPE)).start(&self.tasks)
     }
 
     // --- in every worker
 
-    /// Without the images they have, which are most of a Node: write none as it is here.
+    /// Nodes without their images, which are most of their size. Never send one in an update.
     pub(crate) fn nodes(&self) -> Informer<Node> {
         let strip = |node: &mut Node| {
             if let Some(status) = &mut node.status {
@@ -327,18 +326,18 @@ impl Cluster {
         self.informers.shared(start)
     }
 
-    /// What is published about the cluster: for one controller.
+    /// An unshared informer of `kube-public/cluster-info`.
     pub(crate) fn cluster_info(&self) -> Informer<ConfigMap> {
         let name = format!("metadata.name={}", bootstrap::signer::CONFIG_MAP);
         self.whole().namespace(bootstrap::signer::NAMESPACE).fields(name).start(&self.tasks)
     }
 
-    /// For one controller.
+    /// An unshared informer.
     pub(crate) fn admission_policies(&self) -> Informer<ValidatingAdmissionPolicy> {
         self.whole().start(&self.tasks)
     }
 
-    /// What defines custom resources, for who looks at it rarely.
+    /// CustomResourceDefinitions, uncached, for occasional reads.
     pub(crate) fn definitions(&self) -> Api<DynObject> {
         self.reader.dynamic(&CustomResourceDefinition::resource(), "")
     }
@@ -349,7 +348,7 @@ impl Cluster {
         self.cluster_wide.shared(|| self.whole().index(CLAIM_VOLUME, volume).start(&self.tasks))
     }
 
-    /// The metadata of all objects of a resource, as `informer` wants them: for one controller.
+    /// Like [`Self::for_leader`], for metadata only.
     pub(crate) fn metadata<K: Kept>(
         &self,
         resource: &ApiResource,
@@ -358,7 +357,7 @@ impl Cluster {
         self.for_leader(resource, |all| informer(all.metadata_only()))
     }
 
-    /// All objects of a resource, as `informer` wants them: for one controller.
+    /// An unshared, cluster-wide informer on the leader, configured by `informer`.
     pub(crate) fn for_leader<K: Kept>(
         &self,
         resource: &ApiResource,

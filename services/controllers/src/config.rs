@@ -1,4 +1,4 @@
-//! Flags: kube-controller-manager's names and defaults, and a few of our own.
+//! Flags: kube-controller-manager's names and defaults, and a few Trireme-specific ones.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};

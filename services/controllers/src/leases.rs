@@ -1,4 +1,4 @@
-//! The shard leases of a worker: over its share of the namespaces, and over what one worker does for the whole cluster.
+//! A worker's shard leases: for its share of the namespaces, and for the leadership.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,26 +10,26 @@ use trireme_service::pages::{self, Page};
 
 use crate::Config;
 
-/// How often the objects of each shard are counted, so that the workers can share them evenly.
+/// How often each shard's objects are counted, for balancing.
 const COUNT: Duration = Duration::from_secs(2);
-/// While many come or go the last quiet numbers stand for so long: whoever counted later would seem to have more, and a shard
-/// that moves then waits behind all that its new worker has to do. Objects that come at an even pace are quiet long before,
-/// so this ends only what comes and goes all the time.
+/// While counts change quickly, the last stable ones are reported for up to this long. The worker that counted later
+/// would seem to have more, and a moved shard would wait behind its new worker's backlog. A steady rate becomes stable
+/// much sooner, so this limit applies only to constant churn.
 const STORM: Duration = Duration::from_secs(600);
-/// Counts are quiet when they differ from those before by at most one in so many.
+/// Counts are stable when they change by at most one part in this many.
 const QUIET: u64 = 100;
 
-/// See the module.
+/// A worker's two leases.
 #[derive(Debug, Clone)]
 pub(crate) struct Leases {
-    /// Over its shards.
+    /// For its share of the namespaces.
     pub(crate) shards: ShardLease,
-    /// Over the cluster's own affairs.
+    /// For the cluster-wide controllers.
     pub(crate) leader: ShardLease,
 }
 
 impl Leases {
-    /// Starts to want both.
+    /// Starts acquiring both.
     pub(crate) fn start(client: &Client, config: &Config, tasks: &Tasks) -> anyhow::Result<Self> {
         let (name, host) = (&config.leader_elect_resource_name, trireme_service::hostname()?);
         let start = |settings: Settings| {
@@ -41,7 +41,7 @@ impl Leases {
         Ok(Self { shards, leader })
     }
 
-    /// Says on `/debug/shards` who has what.
+    /// Serves the assignment at `/debug/shards`.
     pub(crate) fn show(&self, pages: &pages::Own) {
         let claims = self.clone();
         pages.add("shards", move || {
@@ -50,7 +50,7 @@ impl Leases {
         });
     }
 
-    /// Tells the other workers how much there is in this one's shards, which `count` says, until dropped.
+    /// Reports this worker's object counts to the others, until dropped.
     pub(crate) async fn weigh(self, count: impl Fn() -> BTreeMap<u32, u64>) {
         let mut calm = WeightFilter { before: 0, told: Instant::now() };
         loop {
@@ -63,14 +63,14 @@ impl Leases {
     }
 }
 
-/// Which counts the others are told.
+/// Decides which counts are reported.
 struct WeightFilter {
     before: u64,
     told: Instant,
 }
 
 impl WeightFilter {
-    /// Whether they are told this one, of so many objects: it is quiet, or there was no quiet one for too long.
+    /// Whether to report this count: it is stable, or none has been for too long.
     fn tells(&mut self, total: u64, now: Instant) -> bool {
         let is_quiet = total.abs_diff(std::mem::replace(&mut self.before, total)) <= total / QUIET;
         let tells = is_quiet || now.duration_since(self.told) > STORM;
@@ -91,7 +91,7 @@ mod tests {
         let mut calm = WeightFilter { before: 1000, told: begun };
         let mut tells = |total, seconds| calm.tells(total, begun + Duration::from_secs(seconds));
         assert!(tells(1010, 2));
-        // A worker that makes a Pod for each of 500 Deployments.
+        // A worker that creates a Pod for each of 500 Deployments.
         assert!((2..31).all(|look| !tells(1010 + 27 * (look - 1), 2 * look)));
         assert!(!tells(1820, 62) && tells(1830, 64));
         // Hundreds come and go.

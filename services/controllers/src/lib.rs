@@ -1,18 +1,14 @@
-//! The controller workers: what makes the cluster as its objects say.
+//! The controller workers, which replace kube-controller-manager.
 //!
-//! A controller is a file or a folder: a planner, which is pure (from what was observed to what is to be written) and
-//! tested without any I/O, and a thin executor. What wakes a key, that it runs once at a time, back-off, fences and traces
-//! are the engine's (`trireme-client`).
+//! Each controller is a pure planner, tested without I/O, and a thin executor. Triggers, mutual exclusion, backoff, fences
+//! and traces come from the runtime in `trireme-client`.
 //!
-//! Any number of workers share the cluster's namespaces ([`leases`]). What concerns the whole cluster one of them does, the
-//! leader, and another when that is gone.
+//! Any number of workers share the cluster's namespaces ([`leases`]), and one of them, the leader, also runs the
+//! cluster-wide controllers. The controllers share informers ([`cluster`]), and each has its own queue. In-memory state,
+//! such as the last heartbeat of a node, may be lost: the next worker rebuilds it and errs on the side of waiting.
 //!
-//! Actors: the informers, shared by all controllers ([`cluster`]); one engine a controller, each with its queue and workers;
-//! the two leases; event recorders. Whatever a worker remembers itself (when it last saw a node live, whose turn it is to be
-//! evicted, ranges it has just given away) can be lost: the next worker sees it anew and errs on the side of waiting.
-//!
-//! Invariants: a planner does no I/O and knows no clock but what it is given; every write is idempotent or compares what it
-//! replaces; names of what is created are chosen once; deletes name the uid.
+//! Invariants: a planner does no I/O and takes the time as an argument; every write is idempotent or conditional; the name
+//! of a created object is chosen once; deletes specify the UID.
 
 mod admission_policies;
 mod attachments;
@@ -72,7 +68,7 @@ const COMPONENT: &str = "kube-controller-manager";
 /// Runs the controllers until the service shuts down.
 ///
 /// # Errors
-/// The flags contradict each other, a file cannot be read, or the pages' address is taken.
+/// The flags contradict each other, a file cannot be read, or the port is in use.
 pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     if let Some(doubt) = config.doubt() {
         tracing::warn!("{doubt}");
@@ -81,7 +77,7 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     for name in catalog::unknown(&config.controllers) {
         tracing::warn!("--controllers: ignoring {name:?}, which is not in the list of known controllers");
     }
-    // Old kinds (Endpoints, for one) are looked after as long as they are served.
+    // Deprecated kinds, such as Endpoints, are maintained as long as they are served.
     let client = Client::new(ClientConfig::from_args(&config.client, COMPONENT)?.without_warnings())?;
     let reachable = context.health.flag("apiserver", Scope::Ready);
     let tasks = Tasks::from(context.tasks.clone());
@@ -110,7 +106,7 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
 type Make<'a> = &'a dyn Fn(&Cluster) -> (Controller, Arc<dyn Reconciler>);
 type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The controllers that the flags ask for, each ready to run.
+/// The enabled controllers, ready to run.
 fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str, Running)>> {
     let config = cluster.config.clone();
     let mut running: Vec<(&'static str, Running)> = Vec::new();
@@ -165,7 +161,7 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
     if let Some((certificate, key)) = config.signing_files() {
         let longest = config.cluster_signing_duration;
         let signing = Signing { certificate: certificate.to_owned(), key: key.to_owned(), longest };
-        // Said now, not when the first request is approved.
+        // Fail at startup, and not when the first request is approved.
         trireme_pki::Authority::load(certificate, key).context("--cluster-signing-cert-file")?;
         let make = move |cluster: &Cluster| certificates::signer::controller(cluster, signing.clone());
         add("certificatesigningrequest-signing", account, workers, &make);

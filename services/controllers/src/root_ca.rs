@@ -1,4 +1,4 @@
-//! The certificate authority of the API server, in a ConfigMap of every namespace.
+//! Publishes the API server's CA in a ConfigMap in every namespace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ const NAME: &str = "root-ca-certificate-publisher";
 /// Name of the ConfigMap.
 pub(crate) const CONFIG_MAP: &str = "kube-root-ca.crt";
 const DESCRIPTION: &str = "kubernetes.io/description";
-/// What clients read there, so it is upstream's text.
+/// Upstream's description, since clients see it.
 const DESCRIBED: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters.";
 
 struct RootCas {
@@ -24,7 +24,7 @@ struct RootCas {
     maps: Store<ConfigMap>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster, authority: String) -> (Controller, Arc<dyn Reconciler>) {
     let (namespaces, maps) = (cluster.namespaces(), cluster.root_cas());
     let controller = cluster

@@ -17,7 +17,7 @@ struct Accounts {
     accounts: Store<ServiceAccount>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (namespaces, accounts) = (cluster.namespaces(), cluster.accounts());
     let controller =
@@ -30,7 +30,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// The namespace takes new objects.
+/// Whether the namespace accepts new objects.
 pub(crate) fn is_active(namespace: &Namespace) -> bool {
     let phase = namespace.status.as_ref().and_then(|s| s.phase.as_deref());
     !namespace.is_deleting() && phase != Some("Terminating")

@@ -1,4 +1,4 @@
-//! What can go wrong here.
+//! Errors of the DNS server.
 
 use std::net::{IpAddr, SocketAddr};
 

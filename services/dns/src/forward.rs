@@ -1,8 +1,7 @@
-//! Names that are not the cluster's: what the resolvers of this machine say.
+//! Forwards external names to upstream resolvers.
 //!
-//! They are those of a resolv.conf, read again when it changes, or the ones that a flag names. `hickory-resolver` asks
-//! them (over UDP, over TCP where an answer was cut short, the next one where one is silent) and keeps answers for as long
-//! as they may be kept.
+//! They come from a flag, or from a resolv.conf that is reloaded when it changes. `hickory-resolver` queries them over UDP,
+//! retries truncated responses over TCP, fails over, and caches by TTL.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,18 +1,16 @@
-//! Cluster DNS: the names of Services and Pods as Kubernetes' DNS-based service discovery 1.1.0 has them, and the names of
-//! others by the resolvers of this machine.
+//! Cluster DNS: serves Services and Pods by Kubernetes' DNS-based service discovery 1.1.0, and forwards other names.
 //!
-//! [`zone`] says what a name holds, out of the objects that [`view`] finds by index; both are pure. [`server`] puts that on
-//! the wire, [`forward`] asks others. [`register`] makes this instance an endpoint of the Service that Pods ask.
+//! [`zone`] computes records from the objects that [`view`] looks up; both are pure. [`server`] handles the protocol,
+//! [`forward`] queries upstream resolvers, and [`register`] makes this instance an endpoint of the DNS Service.
 //!
-//! Actors: one informer a kind (Services, EndpointSlices, Namespaces, and Pods only for `--pod-names=verified`), which
-//! alone writes its store; the server, a task a question; one task that keeps to the resolv.conf; the registrar; and one
-//! that tells in a Lease how far the informers are ([`trireme_client::synced`]). There is no state between question and
-//! stores, so no answer is older than what the informers know.
+//! Each query reads the informers' stores directly (Services, EndpointSlices, Namespaces, and Pods for
+//! `--pod-names=verified`), so no response is older than they are. Their progress is reported in a Lease
+//! ([`trireme_client::synced`]).
 //!
 //! Invariants:
-//! - A question never waits for the API server. While it is away, answers are as they were.
-//! - Before everything was listed once, no name of the cluster is denied: the answer is a failure, which clients ask again.
-//! - What the cluster has no name for within its domain is denied here and asked nowhere else.
+//! - A query never waits for the API server. During an outage the last known records are served.
+//! - Until the informers have synced, cluster names get SERVFAIL and not NXDOMAIN, so that clients retry.
+//! - An unknown name in the cluster's domain is never forwarded.
 
 mod config;
 mod entry;

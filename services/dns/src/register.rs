@@ -1,7 +1,7 @@
-//! How Pods find this instance: the Service kube-system/kube-dns, and an `EndpointSlice` of each instance beside it.
+//! Registers this instance in an `EndpointSlice` of the Service kube-system/kube-dns.
 //!
-//! Each instance keeps its own slice and removes it when it ends. One that died can't: the others do it for it once its
-//! Lease ([`trireme_client::synced`]) was silent for long enough, so that Pods are not sent to where nobody answers.
+//! Each instance maintains its own slice and deletes it at shutdown. The others delete the slice of an instance whose Lease
+//! ([`trireme_client::synced`]) has expired.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! The service: informers, the server, its place among the Service's endpoints.
+//! Starts the informers, the server and the registration.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A question off the wire to an answer on it: the cluster's names, then those of others.
+//! Handles a DNS query: from the cluster's zone, or by forwarding.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! What the names are made from: the cluster's objects, found by what a question names.
+//! Indexed lookups of the objects that records are computed from.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,9 +1,8 @@
-//! The names of the cluster: from its objects and a question to an answer, without any I/O.
+//! Computes the cluster's DNS records. No I/O.
 //!
-//! What a name holds is what Kubernetes' DNS-based service discovery 1.1.0 says. Where the specification leaves it open,
-//! it is as `CoreDNS` has it: an endpoint without a hostname is named by its address, an SRV question for a Service itself
-//! is answered with all its ports, endpoints of a Service with a cluster IP have names too, and a reverse name that the
-//! cluster does not know is somebody else's.
+//! Records follow Kubernetes' DNS-based service discovery 1.1.0, and `CoreDNS` where that is silent: an endpoint without a
+//! hostname is named by its address, an SRV query for a Service returns all its ports, the endpoints of a Service with a
+//! cluster IP have names too, and unknown reverse names are forwarded.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! What is written out and will not do: texts that a function does not take, lists and maps of mixed types.
+//! Validates literals: constant arguments of functions, and lists and maps of mixed types.
 
 use crate::ast::{Expr, Item, Kind};
 use crate::error::Error;

@@ -1,6 +1,4 @@
-//! Whether the types of an expression fit, and which functions its calls mean.
-//!
-//! Rules and messages are those of cel-go's checker, as Kubernetes sets it up. [`literals`] says more of what is written out.
+//! Type checking and overload resolution, with the rules and messages of cel-go as Kubernetes configures it.
 
 mod literals;
 mod unify;

@@ -1,4 +1,4 @@
-//! Which types go together, and what is learned of unknown ones by that: unification, as cel-go's checker does it.
+//! Type unification, as in cel-go's checker.
 
 use std::cell::Cell;
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! Operators, sizes and the tests of texts.
+//! Operators, `size` and string tests.
 
 use std::cmp::Ordering;
 

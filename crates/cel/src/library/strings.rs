@@ -1,4 +1,4 @@
-//! Functions of texts: `name.substring(2)`. Version 2 of cel-go's `ext/strings`, at Kubernetes' prices.
+//! String functions: version 2 of cel-go's `ext/strings`, with Kubernetes' costs.
 
 use trireme_machinery::go;
 

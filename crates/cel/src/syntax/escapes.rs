@@ -1,4 +1,4 @@
-//! What a quoted text stands for.
+//! Unescapes string literals.
 
 /// The text or bytes between the quotes, escapes replaced.
 pub(super) fn unquote(word: &str, binary: bool) -> Result<Vec<u8>, &'static str> {

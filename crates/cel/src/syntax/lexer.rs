@@ -1,4 +1,4 @@
-//! The words of an expression.
+//! The lexer.
 
 use crate::source::Issues;
 

@@ -1,4 +1,4 @@
-//! Calls that are written as functions and mean loops: `list.all(x, x > 0)`.
+//! Expands macros such as `list.all(x, x > 0)` to comprehensions.
 
 use std::sync::Arc;
 

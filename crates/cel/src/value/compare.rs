@@ -1,4 +1,4 @@
-//! When values are equal, and which comes first.
+//! Equality and ordering.
 
 use std::cmp::Ordering;
 

@@ -1,5 +1,5 @@
-//! Elements found by what equal ones have in common. Looking through all for each would take minutes for lists as long as a
-//! request may have, and no price and no deadline ends a comparison.
+//! A hash index of list elements. Comparing all pairs would take minutes for the longest lists, and a comparison can be
+//! neither metered nor interrupted.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

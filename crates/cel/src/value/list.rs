@@ -1,4 +1,4 @@
-//! Lists, which know how Kubernetes merges them.
+//! Lists, with the equality and concatenation of Kubernetes' list types.
 
 use std::sync::{Arc, OnceLock};
 

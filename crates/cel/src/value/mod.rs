@@ -1,4 +1,4 @@
-//! What expressions work on. Cheap to clone: what is large is shared.
+//! Run-time values. They are cheap to clone, since large ones are shared.
 
 mod compare;
 mod index;

@@ -1,4 +1,4 @@
-//! Values whose inside is not CEL's business.
+//! Opaque values of extension libraries.
 
 use std::any::Any;
 use std::fmt::Debug;

@@ -21,42 +21,42 @@ pub(super) struct Actor<R> {
     shared: Shared,
     group: String,
     identity: Arc<str>,
-    /// What it does.
+    /// Identifies the set of controllers that this worker runs.
     sort: Arc<str>,
-    /// For whom it stands back.
+    /// The incompatible worker that this one is waiting for.
     senior: Option<Arc<str>>,
-    /// A worker that was silent for so long is gone.
+    /// The lease duration.
     duration: Duration,
-    /// There is one claim, and no record that says so.
+    /// There is only one shard, so the shard count has no record.
     single: bool,
     shards: u32,
-    /// Nobody could say yet of how many shards the group is, and that was told.
+    /// The shard count could not be established, and that has been logged.
     undivided: bool,
-    /// What the records say is this worker's.
+    /// The shards that the records assign to this worker.
     terms: BTreeMap<u32, Term>,
-    /// Shards where work was cut off, each with its epoch. Of that work writes may be on the way, which the store takes as
-    /// long as the record stays as it is: it is written anew before anything begins there again.
+    /// The shards in which work was aborted, with their epochs. Writes of that work may still be in flight, and the
+    /// store accepts them until the record changes, so it is rewritten before work resumes.
     cut_off: BTreeMap<u32, i64>,
     leaving: Option<Handover>,
-    /// The shards are shared unevenly, and from when on something is done about it.
+    /// When to start rebalancing, if the shards are uneven.
     uneven: Option<Instant>,
-    /// The revision of the worker's own Lease; 0: it has none, or one that it does not know.
+    /// The revision of the worker's own Lease, or 0 if it is missing or unknown.
     own: i64,
-    /// When the last sign of life that arrived was sent.
+    /// When the last successful renewal was sent.
     renewed: Instant,
-    /// When the first one was sent of which that is not known.
+    /// When the first renewal with an unknown outcome was sent.
     unsure: Option<Instant>,
-    /// When it looked last.
+    /// When the records were last read.
     looked: Instant,
     sight: Arc<GroupSnapshot>,
     silences: ExpiryTracker,
-    /// Since when free shards are seen free.
+    /// When each free shard was first seen free.
     free: BTreeMap<u32, Instant>,
-    /// Those of them that could not be taken for so long that it was told.
+    /// The free shards whose acquisition has failed for long enough to be logged.
     stuck: BTreeSet<u32>,
 }
 
-/// A shard on its way to another worker: it goes when nothing is being worked on in it.
+/// A shard that is being handed over, once its running work has finished.
 #[derive(Debug, Clone)]
 struct Handover {
     shard: u32,
@@ -92,17 +92,17 @@ impl<R: Records> Actor<R> {
         }
     }
 
-    /// How often it says that it lives; and how long a call may take.
+    /// The renewal interval, which is also the timeout of a call.
     fn interval(&self) -> Duration {
         self.duration / 5
     }
 
-    /// How often it looks where there are others whose end it would have to notice.
+    /// The polling interval while there are other workers whose expiry must be noticed.
     fn pace(&self) -> Duration {
         self.duration / 25
     }
 
-    /// A holder that gave no sign of life for so long stops by itself, well before others may take its shards.
+    /// A worker that has not renewed for this long pauses, well before others may take its shards.
     fn patience(&self) -> Duration {
         self.duration * 2 / 3
     }
@@ -121,7 +121,7 @@ impl<R: Records> Actor<R> {
                 Some(()) = self.shared.doubts.recv() => false,
                 () = tokio::time::sleep_until(next) => false,
             };
-            // Whoever was frozen knows nothing of the time between.
+            // The process may have been frozen, so its view may be stale.
             self.publish();
             if vacated {
                 self.hand_over().await;
@@ -133,7 +133,8 @@ impl<R: Records> Actor<R> {
     async fn round(&mut self) {
         match self.look().await {
             Ok(()) if self.has_senior() => self.stand_back().await,
-            // Only who sees says that it lives: others may give it something. Where somebody is gone each moment counts.
+            // Renew only after a successful read, since others assign shards to live workers. Take over expired ones at
+            // once.
             Ok(()) => {
                 if self.own == 0 {
                     self.live().await;
@@ -148,7 +149,7 @@ impl<R: Records> Actor<R> {
 
     fn next_round(&self) -> Instant {
         let now = Instant::now();
-        // Who has everything need not see anybody end.
+        // A worker with all shards need not watch for expiries.
         let everything = self.terms.len() == self.shards as usize;
         let pause = if everything { self.interval() } else { self.pace() };
         let usual = (self.looked + pause).max(now + pause / 4);
@@ -168,7 +169,7 @@ impl<R: Records> Actor<R> {
         self.senior.is_some()
     }
 
-    /// Has nothing, and only watches whether the others live.
+    /// Holds no shards, and only watches the other workers.
     async fn stand_back(&mut self) {
         self.cut_off_all();
         self.publish();
@@ -182,7 +183,7 @@ impl<R: Records> Actor<R> {
 
     // --- signs of life
 
-    /// Says that it lives, if it is time to.
+    /// Renews the worker's Lease if that is due.
     async fn live(&mut self) {
         if let Err(error) = self.renew().await {
             tracing::debug!(claims = self.group, %error, "failed to renew lease");
@@ -207,12 +208,12 @@ impl<R: Records> Actor<R> {
         Ok(())
     }
 
-    /// Whether no sign of life arrived for too long.
+    /// Whether no renewal has succeeded for too long.
     fn is_paused(&self) -> bool {
         self.renewed.elapsed() > self.patience()
     }
 
-    /// Tells everybody here what is held: nothing while paused.
+    /// Publishes the held shards to this process. There are none while it is paused.
     fn publish(&mut self) {
         if self.is_paused() && !self.terms.is_empty() {
             tracing::warn!(claims = self.group, "failed to renew lease; pausing reconciliation");
@@ -235,13 +236,13 @@ impl<R: Records> Actor<R> {
 
     // --- looking
 
-    /// Reads all records and takes them for the truth.
+    /// Reads all records and adopts them as the current state.
     async fn look(&mut self) -> Result<(), Error> {
         let mut asked = Instant::now();
         self.looked = asked;
         let mut sight = within(self.interval(), self.records.look()).await?;
         if sight.shards.is_none() && !self.single {
-            // Whoever was faster is right: that shows in what is read.
+            // The first writer wins, which the next read shows.
             let divided = within(self.interval(), self.records.divide(self.shards)).await;
             asked = Instant::now();
             sight = within(self.interval(), self.records.look()).await?;
@@ -257,10 +258,10 @@ impl<R: Records> Actor<R> {
         if own > self.own
             && let Some(sent) = self.unsure.take()
         {
-            // A sign of life arrived, though its answer did not.
+            // The renewal succeeded, although its response was lost.
             self.renewed = sent;
         }
-        // 0: somebody took this worker for gone.
+        // 0 means that another worker has expired this one.
         self.own = own;
         let shards = if self.single { 1 } else { sight.shards.unwrap_or(self.shards) };
         if shards != self.shards {
@@ -273,7 +274,7 @@ impl<R: Records> Actor<R> {
                     "the number of shards changed; restarting reconciliation"
                 );
             }
-            // They are over other keys: each record is written anew.
+            // The shards cover different keys now, so every record is rewritten.
             self.cut_off_all();
             self.shards = shards;
         }
@@ -299,8 +300,8 @@ impl<R: Records> Actor<R> {
         if let Some(leaving) = self.leaving.take_if(|leaving| !stays(leaving))
             && let Some(term) = self.terms.remove(&leaving.shard)
         {
-            // It stays after all. What waited there was dropped, and what was written may not have been seen yet: work begins
-            // anew, as after any break.
+            // The handover is off. Its queued keys were dropped and its writes may be unseen, so work restarts as after
+            // a pause.
             self.cut_off.insert(leaving.shard, term.epoch());
         }
         self.show(sight);
@@ -333,7 +334,7 @@ impl<R: Records> Actor<R> {
     async fn act(&mut self) {
         let counted = self.single || self.sight.shards.is_some();
         if !counted || self.own == 0 || self.is_paused() {
-            // Who has no Lease can have no shards.
+            // A worker without a Lease can hold no shards.
             return;
         }
         let is_mine = |(shard, epoch): &(&u32, &i64)| {
@@ -362,8 +363,8 @@ impl<R: Records> Actor<R> {
         }
     }
 
-    /// Begins to give a shard away if another worker should have it. That one counted its keys at another moment than this
-    /// one, so it has to be so for a while; once it was, shards go until all is even.
+    /// Starts a handover if another worker should have a shard. Workers count their keys at different times, so the
+    /// imbalance must persist for a while. After that, shards move until the load is even.
     fn even_out(&mut self, workers: &[Arc<str>], situation: &Situation) {
         let Some(shift) = situation.next_shift() else {
             self.uneven = None;
@@ -379,12 +380,12 @@ impl<R: Records> Actor<R> {
         }
     }
 
-    /// A free shard is left to whom it should go for so long; then anybody takes it.
+    /// How long a free shard is reserved for its intended holder before any worker may take it.
     fn grace(&self) -> Duration {
         self.pace() * 3 / 2
     }
 
-    /// Removes the Leases of workers that are gone.
+    /// Deletes the Leases of expired workers.
     async fn bury(&mut self) {
         let gone = |worker: &&Arc<str>| **worker != self.identity && self.silences.is_gone(worker);
         let gone: Vec<Arc<str>> = self.sight.workers.keys().filter(gone).cloned().collect();
@@ -394,7 +395,7 @@ impl<R: Records> Actor<R> {
                 Ok(()) => {
                     tracing::info!(claims = self.group, %worker, "a worker's lease expired; its shards are free");
                     let mut sight = GroupSnapshot::clone(&self.sight);
-                    // The numbers of its keys live on.
+                    // Preserve its key counts.
                     for shard in 0..self.shards {
                         let keys = sight.keys(shard);
                         if let Some(claim) = sight.claims.get_mut(&shard).filter(|claim| claim.holder == worker) {
@@ -409,7 +410,7 @@ impl<R: Records> Actor<R> {
         }
     }
 
-    /// What the planner needs to know, and who its workers are.
+    /// The planner's input, and the identities of its workers.
     fn situation(&self) -> (Vec<Arc<str>>, Situation) {
         let workers: Vec<Arc<str>> = self.sight.workers.keys().cloned().collect();
         let well = |worker: &Arc<str>| self.silences.silent(worker) < self.duration / 2;
@@ -448,14 +449,14 @@ impl<R: Records> Actor<R> {
 
     // --- giving away
 
-    /// Begins to give a shard away: nothing new begins in it.
+    /// Starts a handover: no new work begins in the shard.
     fn leave(&mut self, shard: u32, to: Arc<str>) {
         let Some(term) = self.terms.get_mut(&shard) else { return };
         term.leave();
         self.leaving = Some(Handover { shard, to, until: Instant::now() + self.interval() });
     }
 
-    /// Waits until nothing is being worked on in what is being given away, or for too long.
+    /// Waits until the work in the shards being handed over has finished, or times out.
     fn vacated(&self) -> impl Future<Output = ()> + Send + use<R> {
         let leaving = self.leaving.as_ref().and_then(|leaving| Some((leaving.until, self.terms.get(&leaving.shard)?)));
         let ended = leaving.map(|(until, term)| tokio::time::timeout_at(until, term.ended()));
@@ -473,7 +474,7 @@ impl<R: Records> Actor<R> {
         if let Some(term) = self.terms.remove(&shard) {
             self.cut_off.insert(shard, term.epoch());
         }
-        // Whoever still works there hears that it is over.
+        // Cancel any work that is still running there.
         self.publish();
         let keys = self.sight.keys(shard);
         let to = Move { shard, shards: self.shards, before: Some(before), to, keys, vacant: false };
@@ -482,12 +483,12 @@ impl<R: Records> Actor<R> {
                 self.moved("given");
                 tracing::debug!(claims = self.group, shard, to = %to.to, "handed over shard lease");
             }
-            // The next look says whose it is.
+            // The next read shows who holds it.
             Err(error) => tracing::debug!(claims = self.group, shard, %error, "failed to hand over shard lease"),
         }
     }
 
-    /// Ends the work and removes the worker's own Lease, which frees all it has.
+    /// Stops the work and deletes the worker's Lease, which releases all its shards.
     async fn give_back(&mut self) {
         self.terms.values_mut().for_each(|term| term.leave());
         self.publish();
@@ -504,11 +505,11 @@ impl<R: Records> Actor<R> {
     }
 }
 
-/// An answer in time.
+/// Runs a call with a timeout.
 async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let (asked, limit) = (Instant::now(), limit.max(Duration::from_millis(500)));
     match tokio::time::timeout(limit, call).await {
-        // An answer that lay there while the process was frozen is no news.
+        // A response that arrived while the process was frozen is stale.
         Ok(answer) if asked.elapsed() <= limit * 2 => answer,
         _ => Err(Error::disconnected("no answer in time")),
     }
@@ -524,7 +525,7 @@ mod tests {
 
     const DURATION: Duration = Duration::from_secs(10);
 
-    /// There is one worker, and its claims cannot be written.
+    /// Records with one worker, whose shard writes fail.
     struct Stuck;
 
     impl Records for Stuck {
@@ -571,7 +572,7 @@ mod tests {
         let mut actor = Actor::new(Stuck, &settings, identity.clone(), shared);
         (0..4).for_each(|shard| actor.gained(shard, 1));
         let workers = [identity, "w_2".into()];
-        // Each has four shards; those of the first have so many keys.
+        // Each worker has four shards, and the first one's have `own` keys.
         let situation = |own: u64| {
             let shard = |at: usize| Shard { holder: Some(at / 4), keys: if at < 4 { own } else { 10 } };
             Situation { workers: vec![true; 2], shards: (0..8).map(shard).collect() }

@@ -8,10 +8,10 @@
 //! Workers count their shards at different times, so during a burst the later count looks larger. A move that is not
 //! [pressing](Shift::pressing) should therefore be made only if it is still indicated a while later.
 
-/// What is to be balanced. Workers are known by their place in the list.
+/// The input of balancing. Workers are identified by their index.
 #[derive(Debug, Clone)]
 pub(super) struct Situation {
-    /// Whether each worker is well: heard of lately. Others get nothing and give nothing.
+    /// Whether each worker has renewed recently. The others neither give nor receive shards.
     pub(super) workers: Vec<bool>,
     /// The shards in their order.
     pub(super) shards: Vec<Shard>,
@@ -20,23 +20,23 @@ pub(super) struct Situation {
 /// A shard.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shard {
-    /// Who has it; none: it is free.
+    /// Its holder, or `None` if it is free.
     pub(super) holder: Option<usize>,
-    /// How many keys are in it.
+    /// Its number of keys.
     pub(super) keys: u64,
 }
 
-/// A shard that should be given to another worker.
+/// A shard that should move to another worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Shift {
-    /// Which.
+    /// The shard.
     pub(super) shard: u32,
-    /// Who has it.
+    /// Its current holder.
     pub(super) from: usize,
-    /// Who should have it.
+    /// Its new holder.
     pub(super) to: usize,
-    /// That worker is new, or nearly: it has less than half as many shards as it would have of even ones. Whatever the numbers of
-    /// keys say, it should have more.
+    /// The receiver has less than half of an even share of the shards, as a new worker does, and should get more
+    /// regardless of the key counts.
     pub(super) pressing: bool,
 }
 
@@ -61,7 +61,7 @@ impl Situation {
         loads
     }
 
-    /// What a worker may have more than another: a sixteenth of its keys.
+    /// The tolerated imbalance: a sixteenth of the worker's keys.
     fn slack(&self, worker: usize) -> u64 {
         let its = self.shards.iter().filter(|shard| shard.holder == Some(worker));
         its.fold(0_u64, |sum, shard| sum.saturating_add(shard.keys)) / 16
@@ -75,7 +75,7 @@ impl Situation {
         (0..).zip(self.shards.iter().copied())
     }
 
-    /// Who takes which of the free shards: the biggest first, each to whoever has least.
+    /// Assigns the free shards, largest first, each to the least loaded worker.
     pub(super) fn share_out(&self) -> Vec<(u32, usize)> {
         let mut loads = self.loads();
         let mut free: Vec<(u32, Shard)> = self.numbered().filter(|(_, shard)| shard.holder.is_none()).collect();
@@ -89,7 +89,7 @@ impl Situation {
         shares
     }
 
-    /// The one move that should come next.
+    /// The next move.
     pub(super) fn next_shift(&self) -> Option<Shift> {
         let loads = self.loads();
         let to = self.well().min_by_key(|worker| loads[*worker])?;
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     impl Situation {
-        /// All free, with these keys.
+        /// Free shards with these key counts.
         fn free(workers: usize, keys: impl IntoIterator<Item = u64>) -> Self {
             let shards = keys.into_iter().map(|keys| Shard { holder: None, keys }).collect();
             Self { workers: vec![true; workers], shards }
@@ -128,7 +128,7 @@ mod tests {
             }
         }
 
-        /// Moves until nothing moves; gives the moves.
+        /// Applies moves until there are none, and returns them.
         fn settle(&mut self) -> Vec<Shift> {
             let mut shifts = Vec::new();
             while let Some(shift) = self.next_shift() {
@@ -146,7 +146,7 @@ mod tests {
         }
     }
 
-    /// Loads as they are found: most shards small, some empty, a few hot.
+    /// A realistic load: most shards are small, some empty, and a few hot.
     fn keys(random: &mut StdRng) -> u64 {
         match random.random_range(0..10) {
             0..3 => 0,
@@ -162,7 +162,7 @@ mod tests {
             all.share();
             let counts = all.counts();
             assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
-            // And when one more comes.
+            // The same holds after a worker joins.
             all.workers.push(true);
             let moved = all.settle();
             let counts = all.counts();
@@ -186,7 +186,7 @@ mod tests {
             let loads = all.loads();
             let least = *loads.iter().min().unwrap();
             for shard in &all.shards {
-                // Whoever has much more than another has it because of a shard that can't be shared.
+                // Any large imbalance is due to one indivisible shard.
                 let load = loads[shard.holder.unwrap()];
                 let gap = load - least;
                 assert!(gap <= load / 16 || shard.weight() * 4 > gap * 3 - 3, "seed {seed}: {all:?}");

@@ -25,16 +25,16 @@ use crate::params::PostParams;
 
 pub(super) struct Election {
     leases: Api<Lease>,
-    /// Those of workers that claim with fences.
+    /// The Leases of workers that use fences.
     fenced: Leases,
     settings: Settings,
     identity: Arc<str>,
     shared: Shared,
     /// The record as last written while held.
     record: Option<Lease>,
-    /// Since when it is held.
+    /// Set while the Lease is held.
     term: Option<Term>,
-    /// When the last renewal that arrived was sent.
+    /// When the last successful renewal was sent.
     renewed: Instant,
     silences: ExpiryTracker,
 }
@@ -88,7 +88,7 @@ impl Election {
             if self.renewed.elapsed() > self.settings.duration * 2 / 3 {
                 self.lose("failed to renew lease");
             }
-            // Who waits for another to end looks often enough that one late answer does not make it count anew.
+            // A standby polls often enough that one late response does not restart its expiry timer.
             next = began + if self.term.is_some() { interval } else { interval / 2 };
         }
         let limit = Duration::from_secs(2);
@@ -121,7 +121,7 @@ impl Election {
         };
         self.renewed = asked;
         if self.term.is_none() {
-            // The record changes with each renewal: the epoch is that of the first.
+            // The record changes with every renewal, so the epoch is the revision of the first write.
             let epoch = written.revision();
             tracing::info!(claim = self.name(), identity = %self.identity, epoch, "leading");
             self.term = Some(Term::new(epoch));
@@ -131,10 +131,10 @@ impl Election {
         Ok(())
     }
 
-    /// The workers that claim the same with fences.
+    /// The workers of the same group that use fences.
     async fn fenced(&self) -> Result<BTreeMap<Arc<str>, Heartbeat>, Error> {
         match self.fenced.look().await {
-            // Who may not list Leases is told of none; it is a foreign API server, where there are none.
+            // A worker that may not list Leases is on another API server, which has no such workers.
             Err(error) if error.code() == Some(403) => Ok(BTreeMap::new()),
             seen => seen.map(|sight| sight.workers),
         }
@@ -200,7 +200,7 @@ impl Election {
         self.shared.overview.send_replace(Arc::new(Picture { shards: 1, sight: Arc::new(sight), heard }));
     }
 
-    /// Leaves the record without a holder once nothing is being worked on.
+    /// Clears the record's holder once all work has finished.
     async fn give_back(&mut self) {
         if let Some(mut term) = self.term.take() {
             term.leave();
@@ -219,13 +219,13 @@ impl Election {
     }
 }
 
-/// A record as its holder's sign of life.
+/// Interprets a record as its holder's heartbeat.
 fn sign(record: &Lease) -> Heartbeat {
     let duration = duration(record.spec.as_ref().and_then(|spec| spec.lease_duration_seconds));
     Heartbeat { revision: record.revision(), duration, ..Heartbeat::default() }
 }
 
-/// Who holds a record; nobody is none.
+/// The holder of a record, if any.
 fn holder(record: Option<&Lease>) -> Option<Arc<str>> {
     let holder = record?.spec.as_ref()?.holder_identity.as_deref();
     holder.filter(|holder| !holder.is_empty()).map(Arc::from)

@@ -11,20 +11,20 @@ use trireme_machinery::shard::{self, Range};
 use super::Names;
 use crate::context::Fence;
 
-/// What a worker holds at one moment: which shards, each since which epoch (the revision of its claim record).
+/// The shards that a worker holds at one moment, each with its epoch: the revision of its lease record.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Holdings {
     shards: u32,
     held: BTreeMap<u32, Term>,
 }
 
-/// A shard from the moment it was claimed until it is lost or given away.
+/// The holding of one shard, from its acquisition until it is lost or handed over.
 #[derive(Debug, Clone)]
 pub(super) struct Term {
     epoch: i64,
     /// Counts the [`Hold`]s.
     work: TaskTracker,
-    /// It is being given away: nothing new begins, what runs may end.
+    /// It is being handed over: running work may finish, and no new work starts.
     leaving: bool,
 }
 
@@ -39,12 +39,12 @@ impl Term {
         self.epoch
     }
 
-    /// Lets nothing begin any more, for good.
+    /// Permanently stops new work from starting.
     pub(super) fn leave(&mut self) {
         self.leaving = true;
     }
 
-    /// Waits until nothing is being worked on.
+    /// Waits until all work has finished.
     pub(super) fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
         let work = self.work.clone();
         work.close();
@@ -61,7 +61,7 @@ impl PartialEq for Term {
 // === impl Holdings ===
 
 impl Holdings {
-    /// Of so many shards these, each since its epoch.
+    /// The `held` shards with their epochs, out of `shards`.
     #[must_use]
     pub fn new(shards: u32, held: impl IntoIterator<Item = (u32, i64)>) -> Self {
         let terms = held.into_iter().map(|(shard, epoch)| (shard, Term::new(epoch)));
@@ -78,7 +78,7 @@ impl Holdings {
         self.shards
     }
 
-    /// Since when the shard is held; none where it is not, or is being given away.
+    /// The shard's epoch, or `None` if it is not held or is being handed over.
     #[must_use]
     pub fn epoch(&self, shard: u32) -> Option<i64> {
         self.held.get(&shard).filter(|term| !term.leaving).map(|term| term.epoch)
@@ -89,38 +89,38 @@ impl Holdings {
         self.held.iter().filter(|(_, term)| !term.leaving).map(|(shard, term)| (*shard, term.epoch))
     }
 
-    /// Since when the shard is held, also where it is being given away: work that goes on looks at what is in it.
+    /// The shard's epoch, even during a handover, when running work still reads its objects.
     #[must_use]
     pub(crate) fn kept(&self, shard: u32) -> Option<i64> {
         self.held.get(&shard).map(|term| term.epoch)
     }
 
-    /// The keys of a shard.
+    /// The hash range of a shard.
     #[must_use]
     pub fn range(&self, shard: u32) -> Range {
         Range::of(shard % self.shards, self.shards).unwrap_or(Range::EVERYTHING)
     }
 
-    /// In which shard a place ([`shard::place`]) is.
+    /// The shard of a partition key ([`shard::place`]).
     #[must_use]
     pub fn shard_of(&self, place: &str) -> u32 {
-        // The last shard whose first hash, which is rounded down, is not above.
+        // The last shard whose first hash, rounded down, does not exceed the key's.
         let above = (u128::from(shard::hash(place)) + 1) * u128::from(self.shards);
         u32::try_from((above - 1) >> 64).unwrap_or(0)
     }
 
-    /// Whether it is just this.
+    /// Whether these are the same holdings.
     pub(super) fn is(&self, shards: u32, held: &BTreeMap<u32, Term>) -> bool {
         self.shards == shards && self.held == *held
     }
 
-    /// Whether work that began in this epoch may go on.
+    /// Whether work that began in this epoch may continue.
     pub(super) fn goes_on(&self, shard: u32, epoch: i64) -> bool {
         self.kept(shard) == Some(epoch)
     }
 }
 
-/// One piece of work under a claim. While it lives, a shard that is being given away is not yet released.
+/// One operation under a shard lease. A handover waits until it is dropped.
 #[derive(Debug)]
 pub struct Hold {
     shard: u32,
@@ -133,7 +133,7 @@ pub struct Hold {
 // === impl Hold ===
 
 impl Hold {
-    /// Begins work where `place` is held.
+    /// Starts an operation if the shard of `place` is held.
     pub(super) fn enter(names: &Arc<Names>, state: &watch::Receiver<Arc<Holdings>>, place: &str) -> Option<Self> {
         let holdings = state.borrow().clone();
         let shard = holdings.shard_of(place);
@@ -142,7 +142,7 @@ impl Hold {
             return None;
         }
         let counted = term.work.token();
-        // Looked at again once it is counted: whoever gives the shard away says so first, and counts then.
+        // Check again after being counted: a handover is published first, and waits for the count afterwards.
         let held = state.borrow().epoch(shard) == Some(term.epoch);
         held.then(|| Self { shard, epoch: term.epoch, names: names.clone(), state: state.clone(), _counted: counted })
     }
@@ -153,7 +153,7 @@ impl Hold {
         self.shard
     }
 
-    /// Since when the shard is held.
+    /// The epoch of the shard's lease.
     #[must_use]
     pub fn epoch(&self) -> i64 {
         self.epoch
@@ -171,14 +171,14 @@ impl Hold {
         }
     }
 
-    /// The work has to stop, as of now: see [`Hold::lost`].
+    /// Whether the work must stop now; see [`Hold::lost`].
     #[must_use]
     pub(crate) fn is_lost(&self) -> bool {
         !self.state.borrow().goes_on(self.shard, self.epoch)
     }
 
-    /// Waits until the work has to stop: the claim is lost, or was given away and this took too long. Giving away alone
-    /// does not end it.
+    /// Waits until the work must stop: the lease is lost, or a handover has timed out. Starting a handover does not
+    /// stop it.
     pub async fn lost(&self) {
         let mut state = self.state.clone();
         let _ = state.wait_for(|holdings| !holdings.goes_on(self.shard, self.epoch)).await;

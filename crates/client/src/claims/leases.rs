@@ -24,30 +24,30 @@ use crate::error::Error;
 use crate::object::Object;
 use crate::params::{DeleteParams, ListParams, PostParams, Preconditions};
 
-/// Where they are.
+/// The namespace of the Leases.
 pub(super) const NAMESPACE: &str = "kube-system";
 /// The label that names the group.
 const GROUP: &str = "trireme.dev/claims";
-/// The label that says what a Lease is for.
+/// The label with a Lease's role.
 const ROLE: &str = "trireme.dev/lease";
-/// The annotation that says of how many shards a group is.
+/// The annotation with a group's shard count.
 const SHARDS: &str = "trireme.dev/shards";
-/// The annotation that says how many keys there are: of a claim record a number, of a worker's Lease `shard=number` each.
+/// The annotation with key counts: a number on a shard's record, and `shard=number` pairs on a worker's Lease.
 const KEYS: &str = "trireme.dev/keys";
-/// The annotation of a worker's Lease that says what it does.
+/// The annotation that identifies a worker's set of controllers.
 const SORT: &str = "trireme.dev/doing";
-/// How the names of the workers' Leases begin.
+/// The name prefix of workers' Leases.
 const WORKER: &str = "trireme-worker-";
 
-/// The records of one group behind an API server that takes fences.
+/// The records of one group, on an API server that supports fences.
 pub(super) struct Leases {
     api: Api<Lease>,
     names: Arc<Names>,
-    /// The group's name as a label can have it.
+    /// The group's name as a label value.
     group: String,
-    /// What this worker does.
+    /// Identifies this worker's set of controllers.
     sort: Arc<str>,
-    /// Written into each, and respected by the others.
+    /// Written into each Lease, and honored by the other workers.
     duration: Duration,
     clock: Clock,
 }
@@ -64,7 +64,7 @@ impl Leases {
         }
     }
 
-    /// A Lease over the version of revision `before` (0: a new one).
+    /// A Lease that replaces revision `before`, or a new one for 0.
     fn lease(&self, name: String, role: &str, before: i64, notes: BTreeMap<String, String>, spec: LeaseSpec) -> Lease {
         let label = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let metadata = ObjectMeta {
@@ -90,8 +90,8 @@ impl Leases {
         written.map(|lease| lease.revision())
     }
 
-    /// Writes over a Lease that is there, but that no look would ever show as what it has to be: an election made it, or
-    /// somebody changed its labels or what it says. Whoever held it is fenced off.
+    /// Overwrites an existing Lease that no read would recognize, because a leader election created it or it was
+    /// edited. Its holder is fenced off.
     async fn take_over(&self, lease: &Lease, exists: Error) -> Result<Lease, Error> {
         let found = self.api.get(name(lease)).await?;
         let (shown, meant) = (self.shown(&found), self.shown(lease));
@@ -106,7 +106,7 @@ impl Leases {
         self.api.update(&PostParams::default(), &lease).await
     }
 
-    /// What a look makes of this Lease.
+    /// How a read would interpret this Lease.
     fn shown(&self, lease: &Lease) -> GroupSnapshot {
         let mut sight = GroupSnapshot::default();
         self.read(lease, &mut sight);
@@ -129,7 +129,7 @@ impl Leases {
         self.lease(self.names.record(to.shard), "claim", before, notes, spec)
     }
 
-    /// Puts one Lease where it belongs; those of claims after the one that says of how many shards the group is.
+    /// Adds one Lease to the snapshot. Shard records must come after the one with the shard count.
     fn read(&self, lease: &Lease, sight: &mut GroupSnapshot) {
         let labels = lease.metadata.labels.as_ref();
         if labels.and_then(|labels| labels.get(GROUP)) != Some(&self.group) {
@@ -142,7 +142,7 @@ impl Leases {
         match labels.and_then(|labels| labels.get(ROLE)).map(String::as_str) {
             Some("worker") => {
                 let Some(id) = name.strip_prefix(WORKER) else { return };
-                // Whoever else was written into it: it is looked for and removed by its name.
+                // Whichever holder it names, it is looked up and deleted by its own name.
                 let worker = if worker_lease(&holder) == name { holder } else { id.into() };
                 let keys = note(KEYS).map(String::as_str).map(read_keys).unwrap_or_default();
                 let sign = Heartbeat {
@@ -160,7 +160,7 @@ impl Leases {
                 let keys = note(SELECTOR).and_then(|keys| keys.parse::<Range>().ok());
                 let fits = shards.is_none_or(|shards| keys == Range::of(shard, shards));
                 let record = Record {
-                    // Under a claim over other keys than the shard's nobody could write: it is free.
+                    // No write would pass a lease that covers other keys than its shard's, so the shard is free.
                     holder: if fits { holder } else { Arc::default() },
                     epoch: lease.revision(),
                     since: spec.acquire_time.map(|time| time.0),
@@ -218,12 +218,12 @@ impl Records for Leases {
 
     async fn assign(&self, to: &Move) -> Result<i64, Error> {
         let lease = self.claim(to);
-        // Its own Lease is in nobody's way, whatever else stands in the record beside its name.
+        // This worker's own Lease does not block it, however the record spells its identity.
         let other = |holder: &str| !holder.is_empty() && worker_lease(holder) != worker_lease(&to.to);
         match to.before.as_ref().filter(|before| to.vacant && other(&before.holder)) {
             None => self.write(&lease).await,
             Some(before) => {
-                // Compared in the same transaction: there is no such Lease.
+                // The same transaction checks that this Lease does not exist.
                 let fence = Fence {
                     controller: "claims".to_owned(),
                     key: format!("{NAMESPACE}/{}", self.names.record(to.shard)),
@@ -251,12 +251,12 @@ pub(super) fn seconds(duration: Duration) -> i32 {
     i32::try_from(duration.as_secs().max(1)).unwrap_or(i32::MAX)
 }
 
-/// What a Lease says of its duration.
+/// A Lease's duration.
 pub(super) fn duration(seconds: Option<i32>) -> Duration {
     Duration::from_secs(seconds.and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(0))
 }
 
-/// A name as the value of a label, which is shorter than names may be.
+/// Shortens a name to a valid label value.
 fn label(name: &str) -> String {
     let short: String = name.chars().take(63).collect();
     short.trim_end_matches(['-', '.', '_']).to_owned()

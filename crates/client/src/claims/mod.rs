@@ -50,34 +50,34 @@ use crate::tasks::Tasks;
 pub use holdings::{Hold, Holdings};
 pub use overview::{Overview, ShardOverview, WorkerOverview};
 
-/// What is claimed and how.
+/// The settings of a shard lease.
 #[derive(Debug, Clone)]
 pub struct Settings {
     names: Names,
-    /// How many shards, if nobody said so yet.
+    /// The shard count, unless the group already has one.
     shards: u32,
-    /// Workers of one sort share.
+    /// Only workers with the same value share shards.
     sort: Arc<str>,
     /// First part of the worker's identity, usually the host name.
     host: String,
-    /// A holder that gave no sign for this long has lost it.
+    /// The lease duration.
     duration: Duration,
-    /// Time.
+    /// The clock.
     clock: Clock,
 }
 
-/// A group has no more shards than that.
+/// The maximum number of shards.
 const MOST_SHARDS: u32 = 4096;
 
-/// The sort of workers that share with nobody.
+/// Marks workers that share with no other.
 const ALONE: &str = "alone";
 
-/// How the claim records are named, which are Leases in kube-system.
+/// The names of the lease records, which are Leases in kube-system.
 #[derive(Debug, Clone)]
 enum Names {
-    /// There is one, named so.
+    /// One record with this name.
     Single(String),
-    /// There is one a shard: this, and its number.
+    /// One record per shard: this prefix and the shard's number.
     Shards(String),
 }
 
@@ -104,14 +104,14 @@ impl Names {
 }
 
 impl Settings {
-    /// A claim over one shard that is everything; its record has this name ("trireme-scheduler-0").
+    /// A lease on a single shard that covers everything. Its record has this name, such as "trireme-scheduler-0".
     #[must_use]
     pub fn single(name: impl Into<String>, host: impl Into<String>) -> Self {
         Self::new(Names::Single(name.into()), 1, host.into())
     }
 
-    /// Claims over a share of the shards of this group; their records have its name and a number. How many shards there
-    /// are is decided once in a cluster, by the first worker: for the others `shards` means nothing.
+    /// Leases on a share of this group's shards. The cluster's first worker fixes the shard count, and later ones
+    /// ignore `shards`.
     #[must_use]
     pub fn sharded(group: impl Into<String>, shards: u32, host: impl Into<String>) -> Self {
         Self::new(Names::Shards(group.into()), shards.clamp(1, MOST_SHARDS), host.into())
@@ -121,21 +121,21 @@ impl Settings {
         Self { names, shards, sort: Arc::default(), host, duration: Duration::from_secs(10), clock: Clock::system() }
     }
 
-    /// Shares only with workers that say the same of what they do, since whoever has a shard does all of it there. Others
-    /// wait until those that were there before them are gone.
+    /// Shares only with workers that pass the same value, since a shard's holder does all the work in it. Other workers
+    /// wait until the earlier ones have exited.
     #[must_use]
     pub fn doing(mut self, what: &str) -> Self {
         self.sort = what.into();
         self
     }
 
-    /// Shares with nobody: one worker has everything, and the others wait.
+    /// Disables sharing: one worker holds everything, and the others stand by.
     #[must_use]
     pub fn alone(self) -> Self {
         self.doing(ALONE)
     }
 
-    /// With this duration.
+    /// Sets the lease duration.
     #[must_use]
     pub fn duration(mut self, duration: Duration) -> Self {
         self.duration = duration.max(Duration::from_millis(400));
@@ -143,7 +143,7 @@ impl Settings {
     }
 }
 
-/// What an actor shares with the handles of its claim.
+/// The state shared by the task and its handles.
 struct Shared {
     state: watch::Sender<Arc<Holdings>>,
     overview: watch::Sender<Arc<overview::Picture>>,
@@ -152,7 +152,7 @@ struct Shared {
     shutdown: CancellationToken,
 }
 
-/// Handle of a claim's actor.
+/// A handle to a worker's shard leases.
 #[derive(Debug, Clone)]
 pub struct ShardLease {
     names: Arc<Names>,
@@ -168,13 +168,13 @@ pub struct ShardLease {
 pub type Claim = ShardLease;
 
 impl ShardLease {
-    /// Starts to want what the settings name. What is held is given back when the tasks shut down.
+    /// Starts acquiring shards. They are released when the tasks shut down.
     #[must_use]
     pub fn start(client: &Client, settings: Settings, tasks: &Tasks) -> Self {
         let identity: Arc<str> = format!("{}_{}", settings.host, Uuid::new_v4()).into();
         let shards = if client.fences() { settings.shards } else { 1 };
         let (claim, shared) = Self::new(&settings.names, identity.clone(), shards, tasks.token());
-        // Not under `run_until_cancelled`: at shutdown the claim is given back, so that the next worker need not wait.
+        // Not under `run_until_cancelled`: shards are released at shutdown, so that the next worker need not wait.
         if client.fences() {
             let records = leases::Leases::new(client, &claim.names, &settings);
             let actor = actor::Actor::new(records, &settings, identity, shared);
@@ -197,7 +197,7 @@ impl ShardLease {
         (claim, shared)
     }
 
-    /// A claim that holds whatever it is told, with records named `trireme-test-` and the shard: for tests.
+    /// A lease whose holdings the caller controls, for tests. Its records are named `trireme-test-SHARD`.
     #[must_use]
     pub fn holding(state: watch::Receiver<Arc<Holdings>>) -> Self {
         let names = Names::Shards("trireme-test".to_owned());
@@ -205,25 +205,25 @@ impl ShardLease {
         Self { state, ..claim }
     }
 
-    /// Who this worker is.
+    /// This worker's identity.
     #[must_use]
     pub fn identity(&self) -> &str {
         &self.identity
     }
 
-    /// What is held now.
+    /// The current holdings.
     #[must_use]
     pub fn holdings(&self) -> Arc<Holdings> {
         self.state.borrow().clone()
     }
 
-    /// What is held, as it changes.
+    /// Subscribes to the holdings.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<Holdings>> {
         self.state.clone()
     }
 
-    /// Begins work on what is at `place`; `None`: its shard is not held.
+    /// Starts an operation on `place`, or returns `None` if its shard is not held.
     #[must_use]
     pub fn enter(&self, place: &str) -> Option<Hold> {
         Hold::enter(&self.names, &self.state, place)
@@ -238,25 +238,25 @@ impl ShardLease {
                 return hold;
             }
             if state.changed().await.is_err() {
-                // The actor ended: so does the component.
+                // The task has exited, so the component is shutting down.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// A write was refused because the claim is lost: look at once.
+    /// A write was fenced off: read the records again at once.
     pub fn doubt(&self) {
         metrics::counter!("trireme_claims_refused_total", "claims" => self.names.group().to_owned()).increment(1);
         let _ = self.doubts.try_send(());
     }
 
-    /// Says how many keys there are in the shards that are held, by which the workers balance. Only of shards whose keys
-    /// were all counted: for others the number stands that was true when they moved.
+    /// Reports the key counts of held shards, by which workers balance. Pass only shards that were counted in full; the
+    /// others keep their count from their last move.
     pub fn weigh(&self, keys: BTreeMap<u32, u64>) {
         self.keys.send_replace(Arc::new(keys));
     }
 
-    /// Who has what, as this worker saw it last.
+    /// The assignment of shards, as last read.
     #[must_use]
     pub fn overview(&self) -> Overview {
         let picture = self.overview.borrow().clone();

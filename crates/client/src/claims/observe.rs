@@ -8,22 +8,22 @@ use tokio::time::Instant;
 
 use super::record::Heartbeat;
 
-/// Watches the Leases of workers through the eyes of another.
+/// Tracks how long other workers' Leases have been unchanged.
 ///
-/// Only reads that are at most a quarter of the claim's duration apart count together: who was frozen, or got no answers,
-/// knows nothing of the time between.
+/// Only reads at most a quarter of the lease duration apart count as continuous, since an observer that was frozen or
+/// disconnected knows nothing about the gap.
 #[derive(Debug)]
 pub(super) struct ExpiryTracker {
     duration: Duration,
     seen: BTreeMap<Arc<str>, Seen>,
-    /// When the last read was asked for, and when it was answered.
+    /// When the last read was sent and when it returned.
     last: Option<(Instant, Instant)>,
 }
 
 #[derive(Debug)]
 struct Seen {
     revision: i64,
-    /// After so much silence it is gone.
+    /// The worker expires after this long without a renewal.
     duration: Duration,
     unchanged_since: Instant,
 }
@@ -31,12 +31,12 @@ struct Seen {
 // === impl Silences ===
 
 impl ExpiryTracker {
-    /// Nobody was seen yet. Whoever is silent for `duration` is gone, or for what its own Lease says if that is longer.
+    /// A worker expires after `duration` without a renewal, or after its own Lease's duration if that is longer.
     pub(super) fn new(duration: Duration) -> Self {
         Self { duration, seen: BTreeMap::new(), last: None }
     }
 
-    /// Notes a read of all Leases, each with its sign of life, that was *asked for* at `asked` and answered at `answered`.
+    /// Records a read of all Leases that was sent at `asked` and returned at `answered`.
     pub(super) fn read<'a>(
         &mut self,
         leases: impl IntoIterator<Item = (&'a Arc<str>, &'a Heartbeat)>,
@@ -56,26 +56,26 @@ impl ExpiryTracker {
         }
     }
 
-    /// For how long the worker was silent when it was read last.
+    /// How long the worker had not renewed, as of the last read.
     pub(super) fn silent(&self, worker: &str) -> Duration {
         match (self.seen.get(worker), self.last) {
-            // What was read was true at some time after it was asked for.
+            // The result was current at some time after the read was sent.
             (Some(seen), Some((asked, _))) => asked.saturating_duration_since(seen.unchanged_since),
             _ => Duration::ZERO,
         }
     }
 
-    /// Whether it was silent for the whole duration.
+    /// Whether the worker has expired.
     pub(super) fn is_gone(&self, worker: &str) -> bool {
         self.seen.get(worker).is_some_and(|seen| self.silent(worker) >= seen.duration)
     }
 
-    /// Since when the worker's Lease is as it was read last.
+    /// When the worker's Lease was first seen in its current version.
     pub(super) fn heard(&self, worker: &str) -> Option<Instant> {
         self.seen.get(worker).map(|seen| seen.unchanged_since)
     }
 
-    /// When the next one is gone, if it stays silent.
+    /// The next expiry, if no worker renews.
     pub(super) fn next_gone(&self, now: Instant) -> Option<Instant> {
         self.seen.values().map(|seen| seen.unchanged_since + seen.duration).filter(|gone| *gone > now).min()
     }
@@ -98,7 +98,7 @@ mod tests {
             Self { start: Instant::now(), silences: ExpiryTracker::new(DURATION), worker: "a".into() }
         }
 
-        /// Reads the worker's Lease between two seconds; for how many it was silent.
+        /// Reads the worker's Lease between two times in seconds, and returns how long it had not been renewed.
         fn read(&mut self, revision: i64, asked: u64, answered: u64) -> u64 {
             let sign = Heartbeat { revision, ..Heartbeat::default() };
             let at = |seconds| self.start + Duration::from_secs(seconds);

@@ -9,40 +9,40 @@ use tokio::time::Instant;
 
 use super::record::GroupSnapshot;
 
-/// What a worker saw last.
+/// The result of a worker's last read.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Picture {
     pub(super) shards: u32,
     pub(super) sight: Arc<GroupSnapshot>,
-    /// Since when each worker's Lease is as it is.
+    /// When each worker's Lease was first seen in its current version.
     pub(super) heard: BTreeMap<Arc<str>, Instant>,
 }
 
-/// A group of claims as one of its workers sees it.
+/// A group of shard leases, as one of its workers sees it.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Overview {
     /// The group's name.
     pub group: String,
-    /// The worker that looked.
+    /// The observing worker.
     pub identity: Arc<str>,
     /// All shards.
     pub shards: Vec<ShardOverview>,
-    /// The workers that live.
+    /// The live workers.
     pub workers: Vec<WorkerOverview>,
 }
 
-/// A shard and its claim.
+/// A shard and its lease.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ShardOverview {
     /// Its number.
     pub shard: u32,
-    /// Who has it; none: it is free.
+    /// Its holder, or `None` if it is free.
     pub holder: Option<Arc<str>>,
     /// When it moved last.
     pub since: Option<Timestamp>,
-    /// The revision of its record; 0: it has none.
+    /// The revision of its record, or 0 if it has none.
     pub epoch: i64,
     /// How many keys are in it.
     pub keys: u64,
@@ -52,9 +52,9 @@ pub struct ShardOverview {
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkerOverview {
-    /// Who it is.
+    /// Its identity.
     pub identity: Arc<str>,
-    /// Seconds since it was last heard of.
+    /// Seconds since its last renewal.
     pub silent_seconds: f64,
     /// How many shards it has.
     pub shards: usize,

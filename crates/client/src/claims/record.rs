@@ -15,22 +15,22 @@ pub(super) type Keys = BTreeMap<u32, u64>;
 /// All records of a group at one moment.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct GroupSnapshot {
-    /// Of how many shards; none: nobody said yet.
+    /// The shard count, or `None` if it is not fixed yet.
     pub(super) shards: Option<u32>,
     /// By shard.
     pub(super) claims: BTreeMap<u32, Record>,
-    /// The workers that live, or did until recently, by identity.
+    /// The live and recently expired workers, by identity.
     pub(super) workers: BTreeMap<Arc<str>, Heartbeat>,
 }
 
 impl GroupSnapshot {
-    /// Who has the shard: whoever stands in its record and has a Lease.
+    /// The shard's holder: the worker in its record, if that has a Lease.
     pub(super) fn holder(&self, shard: u32) -> Option<&Arc<str>> {
         let holder = &self.claims.get(&shard)?.holder;
         self.workers.get_key_value(holder).map(|(holder, _)| holder)
     }
 
-    /// Whoever was there before this worker and does not share with it; `own`: it has a Lease itself.
+    /// An incompatible worker that started before this one. `own` is whether this one has a Lease.
     pub(super) fn senior(&self, identity: &Arc<str>, sort: &str, own: bool) -> Option<&Arc<str>> {
         let age = |worker: &Arc<str>| self.workers.get(worker).map(|sign| (sign.since, worker.clone()));
         let mine = age(identity).filter(|_| own);
@@ -39,7 +39,7 @@ impl GroupSnapshot {
         others.map(|(worker, _)| worker).find(|worker| mine.is_none() || age(worker) < mine)
     }
 
-    /// How many keys are in a shard, as its holder says, or as it was when the shard moved last.
+    /// A shard's key count, from its holder or else from its last move.
     pub(super) fn keys(&self, shard: u32) -> u64 {
         let Some(record) = self.claims.get(&shard) else { return 0 };
         let told = self.workers.get(&record.holder).and_then(|worker| worker.keys.get(&shard));
@@ -47,10 +47,10 @@ impl GroupSnapshot {
     }
 }
 
-/// A claim record.
+/// A shard's lease record.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Record {
-    /// Who was written into it last; empty for nobody.
+    /// The last holder; empty if there is none.
     pub(super) holder: Arc<str>,
     /// Its revision.
     pub(super) epoch: i64,
@@ -62,50 +62,50 @@ pub(super) struct Record {
     pub(super) moves: i32,
 }
 
-/// The last sign of life of a worker: its Lease.
+/// A worker's Lease.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Heartbeat {
     /// The revision of the Lease.
     pub(super) revision: i64,
-    /// How long its claims last without one, as it says itself.
+    /// Its lease duration.
     pub(super) duration: Duration,
     /// How many keys it counts in the shards that it has.
     pub(super) keys: Arc<Keys>,
-    /// What it does ([`super::Settings::doing`]).
+    /// Its set of controllers ([`super::Settings::doing`]).
     pub(super) sort: Arc<str>,
-    /// When its Lease was made.
+    /// When its Lease was created.
     pub(super) since: Option<Timestamp>,
 }
 
-/// A shard's way to another worker.
+/// The move of a shard to another worker.
 #[derive(Debug, Clone)]
 pub(super) struct Move {
     /// The shard.
     pub(super) shard: u32,
-    /// Of how many.
+    /// The shard count.
     pub(super) shards: u32,
-    /// The record as it was read: it must not have changed since. None: there was none.
+    /// The record as it was read, on which the write is conditional. `None` if there was none.
     pub(super) before: Option<Record>,
-    /// Who gets it.
+    /// The new holder.
     pub(super) to: Arc<str>,
     /// How many keys are in it.
     pub(super) keys: u64,
-    /// The holder before is gone: it must have no Lease.
+    /// The previous holder has expired, so the write requires that it has no Lease.
     pub(super) vacant: bool,
 }
 
-/// Where the records are kept. After an error nobody knows whether a write happened; the next look says it.
+/// Stores the records. After an error the outcome of a write is unknown until the next read.
 pub(super) trait Records: Send + Sync + 'static {
-    /// Everything, not older than this call.
+    /// Reads all records linearizably.
     fn look(&self) -> impl Future<Output = Result<GroupSnapshot, Error>> + Send;
-    /// Says of how many shards the group is, once and for all.
+    /// Fixes the group's shard count permanently.
     fn divide(&self, shards: u32) -> impl Future<Output = Result<(), Error>> + Send;
-    /// A sign of life over the one of revision `before` (0: the first); gives its revision.
+    /// Renews the Lease of revision `before`, or creates it for 0. Returns the new revision.
     fn live(&self, worker: &Arc<str>, before: i64, keys: &Arc<Keys>)
     -> impl Future<Output = Result<i64, Error>> + Send;
-    /// Removes a worker's Lease if it is still of this revision (0: whatever it is).
+    /// Deletes a worker's Lease if it has this revision, or unconditionally for 0.
     fn bury(&self, worker: &Arc<str>, revision: i64) -> impl Future<Output = Result<(), Error>> + Send;
-    /// Writes a new holder into a claim record; gives the new epoch.
+    /// Writes a shard's new holder, and returns the new epoch.
     fn assign(&self, to: &Move) -> impl Future<Output = Result<i64, Error>> + Send;
 }
 
@@ -127,7 +127,7 @@ mod tests {
         let senior = |worker: &str, sort, own| sight.senior(&worker.into(), sort, own).map(|worker| &**worker);
         assert_eq!(senior("a", "all", true), None);
         assert_eq!(senior("b", "some", true), Some("a"));
-        // It is there as long as the one that does something else, and each has to know which of them goes.
+        // It is as old as the incompatible worker, and both must agree on which one yields.
         assert_eq!((senior("c", "all", true), senior("d", "some", true)), (Some("b"), Some("a")));
         assert_eq!((senior("new", "all", false), senior("new", "some", false)), (Some("b"), Some("a")));
         assert_eq!(senior("new", super::super::ALONE, false), Some("a"));

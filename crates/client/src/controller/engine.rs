@@ -72,7 +72,7 @@ impl Engine {
         Self { shared: Arc::new(shared), workers: workers.max(1), resync }
     }
 
-    /// Works until dropped.
+    /// Runs until dropped.
     pub(super) async fn run(self) {
         let shared = &self.shared;
         let ended = CancellationToken::new();
@@ -106,16 +106,16 @@ impl Engine {
                     }
                     self.begin(&begin, &ended, &mut tasks);
                 }
-                // Only those end before they are dropped that wait for something late, unless the queue is closed.
+                // Only tasks that wait for a late informer finish by themselves, unless the queue is closed.
                 Some(ended) = tasks.join_next() => if let Some(panic) = ended.err().and_then(|e| e.try_into_panic().ok()) {
-                    // Without it the controller would be deaf or slow, and nobody would know: whoever runs it decides.
+                    // The controller would silently miss events or slow down, so the panic goes to its supervisor.
                     std::panic::resume_unwind(panic);
                 },
             }
         }
     }
 
-    /// Work begins in these shards, with everything that is there.
+    /// Starts work in these shards, and queues all their keys.
     fn begin(&self, shards: &[(u32, i64)], ended: &CancellationToken, tasks: &mut JoinSet<()>) {
         let shared = &self.shared;
         let is_first = shared.terms.len() == 0;
@@ -137,7 +137,7 @@ impl Shared {
     async fn work(self: Arc<Self>) {
         let queue = self.terms.queue.clone();
         while let Some(work) = queue.next().await {
-            // The shard of a key that somebody wanted may not be this worker's.
+            // A queued key may belong to another worker's shard.
             let Some(term) = self.terms.of(&work.key) else {
                 queue.forget(&work.key);
                 queue.done(&work.key);
@@ -148,7 +148,7 @@ impl Shared {
                 queue.done(&work.key);
                 continue;
             }
-            // The worker goes on; the key waits until its writes were seen, or until nobody works on it here any more.
+            // The worker moves on, while the key stays busy until its writes are seen or its term ends.
             let shared = self.clone();
             tokio::spawn(async move {
                 let seen = async {
@@ -162,10 +162,10 @@ impl Shared {
         }
     }
 
-    /// One round under the claim, dropped when that is lost.
+    /// Reconciles a key under its shard lease, and aborts if that is lost.
     async fn claimed(&self, term: &Term, work: &Work<ObjectKey>) -> Vec<Write> {
         let Some(claim) = &self.claim else { return self.round(None, work).await };
-        // Where the shard is held anew, the informers may not have seen what the holder between wrote.
+        // If the shard was reacquired, the informers may not have seen the intermediate holder's writes.
         let hold = claim.enter(work.key.place()).filter(|hold| hold.epoch() == term.epoch);
         let Some(hold) = hold.map(Arc::new) else { return Vec::new() };
         tokio::select! {
@@ -189,7 +189,7 @@ impl Shared {
             .start()
     }
 
-    /// One round; gives back the writes that must be seen before the next.
+    /// Reconciles a key, and returns the writes that must be seen before the next time.
     async fn round(&self, hold: Option<Arc<Hold>>, work: &Work<ObjectKey>) -> Vec<Write> {
         let queue = &self.terms.queue;
         let quiet = self.quiet && work.wakes.causes().is_empty();
@@ -238,7 +238,7 @@ impl Shared {
             || call.is_already_exists()
             || call.is_namespace_terminating()
         {
-            // Someone else was faster, or all of it is going away: look again.
+            // A concurrent write won, or the namespace is terminating: retry.
             tracing::debug!(controller, %key, %error, "the object changed concurrently; retrying");
         } else if call.is_unanswered() {
             tracing::info!(controller, %key, %error, "the outcome of a request is unknown");

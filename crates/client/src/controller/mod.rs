@@ -22,41 +22,41 @@ use crate::object::Kept;
 use crate::queue::WorkQueue;
 use source::{FromInformer, Source, Wakened};
 
-/// What a reconciler wants next for its key.
+/// When to reconcile the key next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Nothing until something happens.
+    /// At its next change.
     Done,
-    /// A look after this time, unless something happens before.
+    /// After this time, or at its next change.
     RequeueAfter(Duration),
 }
 
-/// Why a reconciler did not reach its goal; the key comes back after its back-off.
+/// A failed reconciliation. The key is retried with backoff.
 #[derive(Debug, thiserror::Error)]
 pub enum ReconcileError {
     /// A call failed.
     #[error(transparent)]
     Call(#[from] Error),
-    /// Several things failed; the first is told.
+    /// Any other failure.
     #[error("{0}")]
     Other(String),
 }
 
 impl ReconcileError {
-    /// An error in words.
+    /// An error from a message.
     pub fn other(why: impl std::fmt::Display) -> Self {
         ReconcileError::Other(why.to_string())
     }
 }
 
-/// Makes the world as an object wants it. Level-triggered: it looks at what is, and running it twice does nothing more.
+/// Drives the cluster towards an object's desired state. It must be level-triggered and idempotent.
 #[async_trait::async_trait]
 pub trait Reconciler: Send + Sync + 'static {
-    /// One round for one key.
+    /// Reconciles one key.
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError>;
 }
 
-/// A controller to be run.
+/// A controller's configuration.
 pub struct Controller {
     name: &'static str,
     sources: Vec<Box<dyn Source>>,
@@ -71,7 +71,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A controller named as in its spans and fences ("deployment").
+    /// `name` appears in its spans and fences, as in "deployment".
     #[must_use]
     pub fn new(name: &'static str) -> Self {
         Self {
@@ -88,7 +88,7 @@ impl Controller {
         }
     }
 
-    /// Wakes the keys that `keys` names for an object when it changes (of an update: for both states).
+    /// Queues `keys` of an object when it changes. For an update, both the old and the new state count.
     #[must_use]
     pub fn watch<K: Kept>(
         self,
@@ -109,7 +109,7 @@ impl Controller {
         })
     }
 
-    /// Wakes the keys that `keys` names for a change. What is there when work begins comes as `Added`.
+    /// Queues `keys` of each change. Existing objects appear as `Added` when work begins.
     #[must_use]
     pub fn watch_changes<K: Kept>(
         mut self,
@@ -120,8 +120,8 @@ impl Controller {
         self
     }
 
-    /// The same for what keys depend on but do not come from, as Pods on their Nodes: what is there when work begins wakes
-    /// none.
+    /// Like [`Self::watch_changes`], for secondary objects such as a Pod's Node. Existing ones queue nothing when work
+    /// begins.
     #[must_use]
     pub fn depends_on<K: Kept>(
         mut self,
@@ -132,71 +132,71 @@ impl Controller {
         self
     }
 
-    /// Reads this informer too: it must be synced before work begins, and must have seen the controller's writes.
+    /// Declares an informer that is only read. It must sync before work begins, and see the controller's writes.
     #[must_use]
     pub fn reads<K: Kept>(mut self, informer: &Informer<K>) -> Self {
         self.sources.push(Box::new(FromInformer::new(informer, Wakened::None)));
         self
     }
 
-    /// Works only in the shards that the claim holds, and its writes carry it. Of several shards, a key lies in that of its
-    /// namespace; a key without one is a Namespace's name.
+    /// Restricts work to the shards of this lease, and fences all writes. A key belongs to its namespace's shard, and a
+    /// key without one is taken as a Namespace's name.
     #[must_use]
     pub fn claim(mut self, claim: &ShardLease) -> Self {
         self.claim = Some(claim.clone());
         self
     }
 
-    /// Tells time by this clock.
+    /// Sets the clock.
     #[must_use]
     pub fn clock(mut self, clock: &Clock) -> Self {
         self.clock = clock.clone();
         self
     }
 
-    /// A reaction to something older than this is a trace of its own.
+    /// A reaction to an older cause starts a new trace.
     #[must_use]
     pub fn trace_window(mut self, window: Duration) -> Self {
         self.trace_window = window;
         self
     }
 
-    /// Wakes every key this often.
+    /// Queues every key this often.
     #[must_use]
     pub fn resync(mut self, period: Duration) -> Self {
         self.resync = Some(period);
         self
     }
 
-    /// A round that nothing caused (a look at the clock) has no span of its own; what it writes has.
+    /// A reconciliation without a cause, such as a periodic one, gets no span. Its writes still do.
     #[must_use]
     pub fn quiet(mut self) -> Self {
         self.quiet = true;
         self
     }
 
-    /// Waits only for so long for what it reads and then works without, as a collector has to that follows resources of which
-    /// one may be broken. What comes later is looked at then.
+    /// Sets a timeout for the informers' sync, after which work begins without them. The garbage collector needs this,
+    /// since one of its resources may be broken. A late informer's keys are queued when it syncs.
     #[must_use]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = Some(patience);
         self
     }
 
-    /// Wakes this key whenever work begins: for a controller that looks at everything from time to time.
+    /// Queues this key whenever work begins, for a periodic controller.
     #[must_use]
     pub fn always(mut self, key: ObjectKey) -> Self {
         self.always.push(key);
         self
     }
 
-    /// The queue, to wake keys from elsewhere.
+    /// The queue, to add keys from elsewhere.
     #[must_use]
     pub fn queue(&self) -> WorkQueue<ObjectKey> {
         self.queue.clone()
     }
 
-    /// Works with so many reconciles at once until dropped.
+    /// Runs with this many concurrent reconciliations, until dropped.
     pub async fn run(self, workers: usize, reconciler: Arc<dyn Reconciler>) {
         engine::Engine::new(self, workers, reconciler).run().await;
     }

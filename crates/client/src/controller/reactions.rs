@@ -8,16 +8,16 @@ use tokio::time::Instant;
 use crate::key::ObjectKey;
 use crate::wake::{Reacted, Wakes};
 
-/// Up to so many keys are remembered however old that is.
+/// Up to this many keys are remembered regardless of age.
 const FULL: usize = 4096;
 
-/// See the module.
+/// The recent reactions of each key.
 #[derive(Debug)]
 pub(super) struct Reactions {
     keys: HashMap<ObjectKey, (Reacted, Instant)>,
-    /// When there are so many, those older than the window are forgotten.
+    /// At this size, entries older than the window are dropped.
     full: usize,
-    /// An older reaction is no parent of anything any more.
+    /// An older reaction can no longer be a parent.
     window: Duration,
 }
 
@@ -32,14 +32,14 @@ impl Reactions {
         self.keys.get(key).map(|(reacted, _)| reacted.clone()).unwrap_or_default()
     }
 
-    /// The key has reacted to these.
+    /// Records the causes that the key has reacted to.
     pub(super) fn note(&mut self, key: &ObjectKey, wakes: &Wakes, now: Instant) {
         if wakes.causes().is_empty() {
             return;
         }
         if self.keys.len() >= self.full {
             self.keys.retain(|_, (_, at)| now.duration_since(*at) < self.window);
-            // Not again before there is as much to gain: otherwise each of many keys pays for all.
+            // Doubling the threshold amortizes the cleanup.
             self.full = FULL.max(2 * self.keys.len());
         }
         let entry = self.keys.entry(key.clone()).or_insert_with(|| (Reacted::default(), now));

@@ -18,16 +18,16 @@ use super::terms::Terms;
 type Keys<K> = Arc<dyn Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync>;
 type Wait<'a, T = ()> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Wakes the keys of what happens, until it is dropped.
+/// Queues the keys of changes until it is dropped.
 pub(super) struct Listening(pub(super) Wait<'static>);
 
-/// An informer, whatever its kind.
+/// A type-erased informer.
 pub(super) trait Source: Send + Sync {
-    /// Begins to listen.
+    /// Subscribes to changes.
     fn listen(&self, terms: Arc<Terms>) -> Wait<'_, Listening>;
-    /// Shows the keys of everything that is there, in the shards that are meant, with the cause of each object's version.
+    /// Visits the keys of all objects in the selected shards, with each object's cause.
     fn each(&self, scope: &Scope, is_meant: &dyn Fn(&ObjectKey) -> bool, wake: &dyn Fn(ObjectKey, Wakes));
-    /// Waits until it has seen what was written before a shard was claimed.
+    /// Waits until it has seen everything written before a shard was acquired.
     fn fresh<'a>(&'a self, scope: &'a Scope, shard: u32, epoch: i64) -> Wait<'a>;
     /// Waits for everything written before the call.
     fn refreshed(&self) -> Wait<'_>;
@@ -35,13 +35,13 @@ pub(super) trait Source: Send + Sync {
     fn saw<'a>(&'a self, write: &'a Write) -> Wait<'a>;
 }
 
-/// Which keys an informer wakes.
+/// Which changes of an informer queue keys.
 pub(super) enum Wakened<K> {
     /// None: it is only read.
     None,
-    /// Those of what happens and, when work begins, of what is there.
+    /// Changes, and the existing objects when work begins.
     All(Keys<K>),
-    /// Those of what happens.
+    /// Only changes.
     ByNews(Keys<K>),
 }
 
@@ -75,7 +75,7 @@ impl<K: Kept> Source for FromInformer<K> {
 
     fn each(&self, scope: &Scope, is_meant: &dyn Fn(&ObjectKey) -> bool, wake: &dyn Fn(ObjectKey, Wakes)) {
         let Wakened::All(keys) = &self.wakened else { return };
-        // What lies in a shard wakes keys of that shard.
+        // An object in a shard queues keys of that shard.
         let is_parted = self.informer.is_within(scope);
         self.informer.store().each(|at, entry| {
             if is_parted && !is_meant(at) {
@@ -115,7 +115,7 @@ impl<K: Kept> Source for FromInformer<K> {
             Effect::Revision(revision) | Effect::Deleted { revision, .. } if *revision > 0 => {
                 Box::pin(self.informer.reached(*revision))
             }
-            // The answer did not say which revision it was: look for its effect.
+            // The response had no revision, so wait for the deletion itself.
             Effect::Deleted { uid, .. } => Box::pin(self.informer.until(&write.key, move |object| {
                 object.is_none_or(|o| o.is_deleting() || uid.as_deref().is_some_and(|u| u != o.uid()))
             })),

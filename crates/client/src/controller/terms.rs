@@ -16,26 +16,26 @@ use crate::key::ObjectKey;
 use crate::queue::WorkQueue;
 use crate::wake::Wakes;
 
-/// See the module.
+/// The shards in which a controller is working.
 pub(super) struct Terms {
     pub(super) queue: WorkQueue<ObjectKey>,
-    /// Keys were not woken by something that happened: all have to be.
+    /// Notified when events were missed, so that all keys must be queued.
     pub(super) missed: Arc<Notify>,
     open: RwLock<Open>,
 }
 
 struct Open {
-    /// What is held, whose parts the shards are.
+    /// The holdings that the shards belong to.
     held: Arc<Holdings>,
     terms: BTreeMap<u32, Term>,
 }
 
-/// A shard that is worked in.
+/// A shard in which work is running.
 #[derive(Debug, Clone)]
 pub(super) struct Term {
-    /// Since when it is held.
+    /// Its epoch.
     pub(super) epoch: i64,
-    /// Cancelled when it is not any more.
+    /// Cancelled when the term ends.
     pub(super) ended: CancellationToken,
 }
 
@@ -47,7 +47,7 @@ impl Terms {
         Self { queue, missed: Arc::default(), open: RwLock::new(open) }
     }
 
-    /// Something else is held: terms whose claim is over end, and their keys wait no more. How many are left.
+    /// Applies new holdings: ends the terms of lost shards and drops their keys. Returns the number of terms left.
     pub(super) fn hold(&self, held: &Arc<Holdings>) -> usize {
         let mut open = self.open.write();
         let renumbered = open.held.shards() != held.shards();
@@ -67,18 +67,18 @@ impl Terms {
         open.terms.len()
     }
 
-    /// In how many shards work goes on.
+    /// The number of terms.
     pub(super) fn len(&self) -> usize {
         self.open.read().terms.len()
     }
 
-    /// The shards that are held and not worked in yet, each with its epoch.
+    /// The held shards that have no term yet, with their epochs.
     pub(super) fn missing(&self) -> Vec<(u32, i64)> {
         let open = self.open.read();
         open.held.iter().filter(|(shard, _)| !open.terms.contains_key(shard)).collect()
     }
 
-    /// Work begins in these. How many there are now.
+    /// Starts terms in these shards. Returns the number of terms.
     pub(super) fn open(&self, shards: &[(u32, i64)], ended: &CancellationToken) -> usize {
         let mut open = self.open.write();
         let term = |epoch| Term { epoch, ended: ended.child_token() };
@@ -86,24 +86,23 @@ impl Terms {
         open.terms.len()
     }
 
-    /// The term to which a key belongs, if its shard is worked in.
+    /// The term of a key's shard, if there is one.
     pub(super) fn of(&self, key: &ObjectKey) -> Option<Term> {
         let open = self.open.read();
         open.terms.get(&open.shard_of(key)).cloned()
     }
 
-    /// The term of a shard, if it is worked in.
+    /// The term of a shard, if there is one.
     pub(super) fn at(&self, shard: u32) -> Option<Term> {
         self.open.read().terms.get(&shard).cloned()
     }
 
-    /// In which shard a key is.
+    /// The shard of a key.
     pub(super) fn shard_of(&self, key: &ObjectKey) -> u32 {
         self.open.read().shard_of(key)
     }
 
-    /// Wants work on a key if its shard is worked in. Otherwise it need not be remembered: when work begins there, all keys
-    /// are looked at.
+    /// Queues a key if its shard has a term. Otherwise it can be dropped, since a new term queues all keys.
     pub(super) fn wake(&self, key: ObjectKey, wakes: impl Into<Wakes>) {
         let open = self.open.read();
         if open.terms.contains_key(&open.shard_of(&key)) {

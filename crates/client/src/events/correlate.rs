@@ -5,23 +5,23 @@ use std::collections::HashMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 
-/// Similar events (same object, type and reason, other text) from the tenth on within the interval become one.
+/// From this many similar events (same object, type and reason) within the interval, they are aggregated.
 const SIMILAR: usize = 10;
 const SIMILAR_SECONDS: i64 = 600;
-/// An object is told about so often at once, and once more every five minutes.
+/// The burst of events per object. One more is allowed every five minutes.
 const BURST: f64 = 25.0;
 const REFILL_SECONDS: f64 = 300.0;
-/// So many things are remembered.
+/// The size of the caches.
 const REMEMBERED: usize = 4096;
 
-/// How an event is told.
+/// How an event is to be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Correlation {
-    /// The event object that it counts in; none: a new one.
+    /// The existing Event whose count increases, or `None` for a new one.
     pub(super) name: Option<String>,
     pub(super) count: i32,
     pub(super) text: String,
-    /// The text under which it is counted; empty for merged ones.
+    /// The message under which it is counted; empty for aggregated events.
     counted_as: String,
 }
 
@@ -76,7 +76,7 @@ pub(super) struct Correlator {
 }
 
 impl Correlator {
-    /// One more event; `None`: not told.
+    /// Correlates an event. Returns `None` if it is dropped.
     pub(super) fn tell(&mut self, key: &Key, text: &str, now: Timestamp) -> Option<Correlation> {
         self.bound();
         let similar = self
@@ -110,7 +110,7 @@ impl Correlator {
         })
     }
 
-    /// It was written as this event object.
+    /// Records the name of the Event that was written.
     pub(super) fn written(&mut self, key: &Key, told: &Correlation, name: String) {
         self.counted.insert((key.clone(), told.counted_as.clone()), Counted { name, count: told.count });
     }
@@ -127,7 +127,7 @@ impl Correlator {
         true
     }
 
-    /// What is remembered is a convenience: when it is too much, it starts anew.
+    /// The caches are only an optimization, so they are cleared when full.
     fn bound(&mut self) {
         if self.similar.len() > REMEMBERED {
             self.similar.clear();

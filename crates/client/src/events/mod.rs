@@ -31,27 +31,27 @@ pub use series::SeriesRecorder;
 
 use correlate::{Correlation, Correlator};
 
-/// The annotation that names an event's trace, where the component was asked to.
+/// The annotation with an event's trace ID, if that is enabled.
 const TRACE_ID: &str = "trireme.dev/trace-id";
-/// Events that wait to be written; more are dropped.
+/// The queue's capacity. Further events are dropped.
 const WAITING: usize = 1000;
-/// So long an event that fails may hold up those behind it. One that the server answers with a failure each time is about
-/// itself, and the next may well be written.
+/// How long an event that the server rejects may block the queue. The fault is probably its own, and the next may
+/// succeed.
 const FAILING: Duration = Duration::from_secs(5);
-/// While the server is not reached no other could be written either: upstream's twelve tries, ten seconds apart.
+/// How long to retry while the server is unreachable: upstream's twelve attempts, ten seconds apart.
 const AWAY: Duration = Duration::from_secs(120);
 
-/// Of what kind an event is.
+/// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventType {
-    /// All is well.
+    /// Expected behavior.
     Normal,
-    /// Something needs a look.
+    /// A possible problem.
     Warning,
 }
 
 impl EventType {
-    /// As events have it.
+    /// The name in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -97,12 +97,12 @@ impl EventRecorder {
         Self { send, clock: clock.clone() }
     }
 
-    /// Tells something about an object.
+    /// Records an event about an object.
     pub fn event<K: Known>(&self, object: &K, kind: EventType, reason: &str, text: impl Into<String>) {
         self.event_for(reference(object), kind, reason, text);
     }
 
-    /// Tells something about what a reference names.
+    /// Records an event about a referenced object.
     pub fn event_for(&self, object: ObjectReference, kind: EventType, reason: &str, text: impl Into<String>) {
         let message = Message {
             object,
@@ -164,7 +164,7 @@ impl Writer {
                         return;
                     }
                 }
-                // No other event has this name: an earlier try was done, only its answer was lost.
+                // The name is unique, so an earlier attempt succeeded and only its response was lost.
                 Err(error) if tries.tried > 0 && error.is_already_exists() => {
                     self.correlator.written(&key, &told, name);
                     return;
@@ -186,7 +186,7 @@ impl Writer {
                 "message": told.text,
             });
             match events.patch(known, &PatchParams::default(), &Patch::Strategic(patch)).await {
-                // It expired: a new one.
+                // It has expired, so create a new one.
                 Err(error) if error.is_not_found() => {}
                 other => return other,
             }
@@ -215,18 +215,18 @@ impl Writer {
     }
 }
 
-/// Events of what has no namespace are in the default one.
+/// Events about cluster-scoped objects go to the default namespace.
 fn namespace_of(object: &ObjectReference) -> String {
     object.namespace.clone().filter(|n| !n.is_empty()).unwrap_or_else(|| "default".to_owned())
 }
 
-/// What an event says of the span in which it was recorded.
+/// The annotations that link an event to its span.
 fn annotations(client: &Client, span: Option<TraceParent>) -> BTreeMap<String, String> {
     let named = span.filter(|_| client.config().event_trace_ids);
     named.map(|span| (TRACE_ID.to_owned(), span.trace_id().to_string())).into_iter().collect()
 }
 
-/// Within the trace of what it tells about, but only if there is one.
+/// A span in the trace of the recording operation, if it has one.
 fn span_of(parent: Option<TraceParent>) -> tracing::Span {
     match parent {
         Some(parent) => trireme_telemetry::start("record event", Parent::Remote(parent), &[]),
@@ -238,7 +238,7 @@ fn dropped() {
     metrics::counter!("trireme_events_dropped_total").increment(1);
 }
 
-/// The tries to write one event.
+/// The attempts to write one event.
 struct Tries {
     began: Instant,
     wait: Backoff,
@@ -251,12 +251,12 @@ impl Tries {
         Self { began: Instant::now(), wait, tried: 0 }
     }
 
-    /// One try, which a server that does not answer holds up no longer than one that fails.
+    /// Limits one attempt, so that an unresponsive server blocks no longer than a failing one.
     async fn limit<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         tokio::time::timeout(FAILING, call).await.unwrap_or_else(|_| Err(Error::disconnected("no answer")))
     }
 
-    /// Waits before the next try; false: there is none, the event is dropped.
+    /// Waits before the next attempt. Returns false if the event is dropped instead.
     async fn again(&mut self, error: &Error, reason: &str) -> bool {
         self.tried += 1;
         let (patience, wait) = (if error.status().is_some() { FAILING } else { AWAY }, self.wait.wait());
@@ -270,7 +270,7 @@ impl Tries {
     }
 }
 
-/// A namespace that goes away takes no events: that is no news.
+/// Logs a rejection, except by a terminating namespace, which is expected.
 fn tell_refusal(error: &Error, reason: &str) {
     if !error.is_namespace_terminating() && !error.is_not_found() {
         tracing::info!(%error, reason, "the API server rejected an event");

@@ -4,19 +4,19 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use jiff::Timestamp;
 
-/// The newest moment that a name was given for in this process.
+/// The latest timestamp used in a name by this process.
 static NEWEST: AtomicI64 = AtomicI64::new(0);
 
-/// The nanosecond that an event is named after: now, but always later than the one before, whoever recorded that.
+/// The nanosecond timestamp in an event's name: the current time, made strictly increasing across all recorders.
 pub(super) fn moment(now: Timestamp) -> i64 {
     let now = i64::try_from(now.as_nanosecond()).unwrap_or(i64::MAX);
     let later = |newest: i64| now.max(newest.saturating_add(1));
-    // Given a closure that always answers, an update cannot fail.
+    // The closure always returns `Some`, so the update cannot fail.
     NEWEST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |newest| Some(later(newest))).map_or(now, later)
 }
 
-/// The object's name and the moment. Of a name that events cannot have (too long, or with a colon as roles have) it is
-/// something that no other has.
+/// The object's name and the timestamp. If that would be invalid (too long, or with a colon as in role names), a unique
+/// substitute.
 pub(super) fn of(object: &str, moment: i64) -> String {
     let name = format!("{object}.{moment:x}");
     if trireme_machinery::names::is_dns1123_subdomain(&name).is_empty() {

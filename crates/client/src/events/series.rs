@@ -22,11 +22,11 @@ use crate::object::Known;
 use crate::params::{Patch, PatchParams, PostParams};
 use crate::tasks::Tasks;
 
-/// A series ends when nothing was added to it for so long; it is looked for as often.
+/// A series ends after this long without an event. This is also the check interval.
 const FINISH: SignedDuration = SignedDuration::from_mins(6);
-/// One that goes on is written so often, lest it expire.
+/// An ongoing series is rewritten this often, so that it does not expire.
 const REFRESH: Duration = Duration::from_secs(30 * 60);
-/// So many events are remembered.
+/// The size of the cache.
 const REMEMBERED: usize = 4096;
 
 /// Records events of `events.k8s.io`. Cheap to clone.
@@ -48,7 +48,7 @@ impl SeriesRecorder {
         Self { send, clock: clock.clone(), controller: controller.into(), instance: instance.into() }
     }
 
-    /// Tells that `action` was done to an object, and what came of it; `related` is another that it was about.
+    /// Records the result of `action` on an object. `related` is a second object involved.
     pub fn event<K: Known>(
         &self,
         object: &K,
@@ -81,12 +81,13 @@ impl SeriesRecorder {
     }
 }
 
-/// What was told lately, so that what is told again counts. Pure.
+/// The recent events, to detect repetitions. No I/O.
 #[derive(Debug, Default)]
 struct RecentSeries(HashMap<String, Event>);
 
 impl RecentSeries {
-    /// One more event. The first is written, and that it became a series; then it is only counted.
+    /// Returns the event if it must be written: its first occurrence, and the start of a series. Later ones are only
+    /// counted.
     fn tell(&mut self, event: Event, now: Timestamp) -> Option<Event> {
         if self.0.len() > REMEMBERED {
             self.0.clear();
@@ -101,7 +102,7 @@ impl RecentSeries {
         counted.is_none().then(|| known.clone())
     }
 
-    /// Forgets what is over; gives back the series among it, whose last count is not written.
+    /// Drops finished entries, and returns the series among them whose final count must be written.
     fn finish(&mut self, now: Timestamp) -> Vec<Event> {
         let over = |event: &mut Event| {
             let last = event.series.as_ref().map(|series| &series.last_observed_time).or(event.event_time.as_ref());
@@ -116,7 +117,7 @@ impl RecentSeries {
     }
 }
 
-/// Equal for events that differ only in time and words.
+/// A key that is equal for events which differ only in time and message.
 fn same(event: &Event) -> String {
     json!([event.type_, event.action, event.reason, event.regarding, event.related]).to_string()
 }
@@ -165,7 +166,7 @@ impl Writer {
                         return;
                     }
                 }
-                // No other event has this name: it stands already.
+                // The name is unique, so it has been written already.
                 Err(error) if error.is_already_exists() => return,
                 Err(error) => return tell_refusal(&error, reason),
             }
@@ -178,7 +179,7 @@ impl Writer {
             let patch = Patch::Strategic(json!({ "series": series }));
             let name = event.metadata.name.as_deref().unwrap_or_default();
             match events.patch(name, &PatchParams::default(), &patch).await {
-                // It expired: a new one.
+                // It has expired, so create a new one.
                 Err(error) if error.is_not_found() => {}
                 other => return other,
             }

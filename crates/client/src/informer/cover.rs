@@ -13,23 +13,23 @@ use crate::claims::Holdings;
 /// The revision of an informer that has not listed yet.
 pub(super) const UNSYNCED: i64 = -1;
 
-/// A shard and since when it is held.
+/// A shard and its epoch.
 pub(super) type Since = (u32, i64);
 
-/// See the module.
+/// The shards that an informer has listed, and their revisions.
 #[derive(Debug)]
 pub(super) struct Cover {
-    /// What is held, whose parts the shards are.
+    /// The holdings that the shards belong to.
     held: Arc<Holdings>,
     shards: BTreeMap<u32, Listed>,
-    /// Everything up to here is known of every shard.
+    /// Every shard is current up to this revision.
     revision: i64,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Listed {
     epoch: i64,
-    /// Up to here the shard was known when the watch was opened, or later when it was listed.
+    /// The shard's revision when the watch was opened, or when it was listed later.
     revision: i64,
 }
 
@@ -47,8 +47,8 @@ impl Cover {
         self.shards.iter().map(|(shard, listed)| (*shard, listed.epoch))
     }
 
-    /// Something else is held now. Shards that are not held any more, or held anew, are let go: true. One that is being
-    /// given away stays as long as work on it goes on.
+    /// Applies new holdings. Drops the shards that were lost or reacquired, and returns whether there were any. A shard
+    /// stays during its handover.
     pub(super) fn hold(&mut self, held: Arc<Holdings>) -> bool {
         let before = self.shards.len();
         let renumbered = held.shards() != self.held.shards();
@@ -57,12 +57,12 @@ impl Cover {
         self.shards.len() < before
     }
 
-    /// The shards as others see them.
+    /// The listed shards, as holdings.
     pub(super) fn holdings(&self) -> Holdings {
         Holdings::new(self.held.shards(), self.shards())
     }
 
-    /// The shard is held in this epoch, or is being given away.
+    /// Whether the shard is held in this epoch, or is being handed over.
     pub(super) fn wants(&self, (shard, epoch): &Since) -> bool {
         self.held.kept(*shard) == Some(*epoch)
     }
@@ -72,18 +72,18 @@ impl Cover {
         self.held.iter().filter(|(shard, _)| !self.shards.contains_key(shard)).collect()
     }
 
-    /// Those and the ones it has.
+    /// The listed and the missing shards.
     pub(super) fn all(&self) -> Vec<Since> {
         self.shards().chain(self.missing()).collect()
     }
 
-    /// What to ask the server for; `None`: everything.
+    /// The shard selector for a request, or `None` for everything.
     pub(super) fn selector(&self, shards: &[Since]) -> Option<Selector> {
         let ranges = shards.iter().map(|(shard, _)| self.held.range(*shard)).collect::<Vec<_>>();
         Some(Selector::from(ranges)).filter(|selector| *selector != Selector::from(Range::EVERYTHING))
     }
 
-    /// In which shard a place is.
+    /// The shard of a partition key.
     pub(super) fn shard_of(&self, place: &str) -> u32 {
         if self.held.shards() == 1 { 0 } else { self.held.shard_of(place) }
     }
@@ -92,12 +92,12 @@ impl Cover {
         self.shards.contains_key(&shard)
     }
 
-    /// What the watch says of a shard is new: the shard is one of its, and was listed before that revision.
+    /// Whether an event is new: its shard is listed, and at an earlier revision.
     pub(super) fn is_new(&self, shard: u32, revision: i64) -> bool {
         self.shards.get(&shard).is_some_and(|listed| listed.revision < revision)
     }
 
-    /// These shards were listed, and were so at a revision. Before the watch goes on it has to be opened anew.
+    /// Records that these shards were listed at a revision. The watch must then be reopened.
     pub(super) fn list(&mut self, shards: &[Since], revision: i64) {
         for listed in self.shards.values_mut() {
             listed.revision = listed.revision.max(self.revision);
@@ -106,7 +106,7 @@ impl Cover {
         self.revision = self.shards.values().map(|listed| listed.revision).min().unwrap_or(revision);
     }
 
-    /// The watch has said everything up to a revision.
+    /// Records that the watch has reached a revision.
     pub(super) fn pass(&mut self, revision: i64) {
         self.revision = self.revision.max(revision);
     }
@@ -128,7 +128,7 @@ mod tests {
         cover.pass(20);
         assert!(!cover.hold(held(&[(0, 5), (2, 12)])));
         assert_eq!(cover.missing(), [(2, 12)]);
-        // The watch went on while it was listed.
+        // The watch advanced during the list.
         cover.pass(30);
         cover.list(&[(2, 12)], 15);
         assert_eq!(cover.revision(), 15, "the next watch starts where the new one stands");
@@ -146,7 +146,7 @@ mod tests {
         cover.list(&[(0, 5), (1, 6)], 10);
         assert!(cover.hold(held(&[(0, 11), (1, 6)])));
         assert_eq!((cover.missing(), cover.all()), (vec![(0, 11)], vec![(1, 6), (0, 11)]));
-        // Other numbers are other keys.
+        // With another shard count, the same number covers different keys.
         assert!(cover.hold(Arc::new(Holdings::new(8, [(1, 6)]))));
         assert_eq!((cover.has(1), cover.missing()), (false, vec![(1, 6)]));
     }

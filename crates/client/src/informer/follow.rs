@@ -26,13 +26,13 @@ use crate::object::Kept;
 use crate::scope::Scope;
 use crate::transport::{Listed, RawEvent, Request};
 
-/// Someone waits for a revision that no event brought: after this the server is asked.
+/// How long a waiter waits for an event to reach its revision before progress is requested.
 const TIMEOUT: Duration = Duration::from_millis(50);
-/// Where it cannot be asked (REST), everything is listed again after this.
+/// How long it waits before a relist over REST, which has no progress requests.
 const RELIST_TIMEOUT: Duration = Duration::from_secs(1);
-/// When shards went and no more go for so long, the watch is opened anew without them.
+/// The watch is reopened without lost shards once no more have been lost for this long.
 const NARROWING: Duration = Duration::from_secs(10);
-/// A watch that ended sooner than this did not work.
+/// A watch that ends sooner than this counts as failed.
 const SHORT: Duration = Duration::from_secs(1);
 
 struct Follower<K> {
@@ -43,13 +43,13 @@ struct Follower<K> {
     newcomers: Newcomers<K>,
     advance: watch::Sender<i64>,
     reaching: Vec<(i64, oneshot::Sender<()>)>,
-    /// Those who want to know that all is seen, and for whom nobody asked yet.
+    /// The waiters for which no progress request has been sent yet.
     refreshing: Vec<oneshot::Sender<i64>>,
-    /// The questions the server has not answered yet, in order, with those for whom each was asked.
+    /// The unanswered progress requests in order, each with its waiters.
     asked: VecDeque<Vec<oneshot::Sender<i64>>>,
 }
 
-/// What the task's handle sees of it.
+/// The task's ends of the channels to its handles.
 pub(super) struct Ends<K> {
     pub(super) store: Store<K>,
     pub(super) commands: mpsc::Receiver<Command>,
@@ -65,21 +65,21 @@ enum Next {
     Stop,
 }
 
-/// What came up while the task waited for something else.
+/// An event that occurred while the task was waiting.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Interruption {
-    /// Something that is dealt with.
+    /// A command, which has been handled.
     Word,
-    /// Other shards are held.
+    /// The holdings changed.
     Shards {
-        /// And some are not any more.
+        /// Whether any shard was lost.
         lost: bool,
     },
-    /// Nobody has a handle any more.
+    /// All handles were dropped.
     Farewell,
 }
 
-/// Shards that came and are listed beside the watch.
+/// New shards that are being listed while the watch continues.
 struct Arrival {
     shards: Vec<Since>,
     list: Pin<Box<dyn Future<Output = Listed> + Send>>,
@@ -112,7 +112,7 @@ impl<K: Kept> Follower<K> {
         loop {
             let outcome = match next {
                 Next::Stop => return,
-                // Boxed: a list is short, and an informer that waits for events should not keep its room.
+                // Boxed, so that an idle informer does not keep the list future's memory.
                 Next::List => {
                     arrival = None;
                     Box::pin(self.list()).await
@@ -141,7 +141,7 @@ impl<K: Kept> Follower<K> {
         self.replica.cover().revision()
     }
 
-    /// Waits, serving commands; false: nobody is left.
+    /// Sleeps while handling commands. Returns false if all handles were dropped.
     async fn wait(&mut self, duration: Duration) -> bool {
         let until = Instant::now() + duration;
         loop {
@@ -152,7 +152,7 @@ impl<K: Kept> Follower<K> {
         }
     }
 
-    /// Waits for a command or for other holdings, and serves it. Dropping the future loses nothing.
+    /// Waits for a command or a change of holdings, and handles it. Cancel safe.
     async fn attend(&mut self) -> Interruption {
         tokio::select! {
             command = self.commands.recv() => match command {
@@ -196,7 +196,7 @@ impl<K: Kept> Follower<K> {
         if shards.is_empty() {
             return Ok(self.idle().await);
         }
-        // Those who ask from here on need a later answer than this list.
+        // Later waiters need a newer result than this list.
         let waiting: Vec<_> = self.refreshing.drain(..).chain(self.asked.drain(..).flatten()).collect();
         let client = self.builder.client.clone();
         let request = self.request("list", &shards);
@@ -225,7 +225,7 @@ impl<K: Kept> Follower<K> {
         Ok(Next::Watch)
     }
 
-    /// Nothing is held: whoever asks how far the informer is need not wait.
+    /// No shard is held, so waiters are released at once.
     async fn idle(&mut self) -> Next {
         while self.replica.cover().all().is_empty() {
             let revision = self.revision();
@@ -242,10 +242,10 @@ impl<K: Kept> Follower<K> {
         Next::List
     }
 
-    /// Begins to list the shards that came since.
+    /// Starts listing the newly held shards.
     fn expect(&self, arrival: &mut Option<Arrival>) {
         let missing = self.replica.cover().missing();
-        // Shards that went again hold up no others.
+        // Shards that were lost again must not delay the others.
         if arrival.as_ref().is_some_and(|arrival| !arrival.shards.iter().any(|shard| missing.contains(shard))) {
             *arrival = None;
         }
@@ -286,7 +286,7 @@ impl<K: Kept> Follower<K> {
         };
         drop(opening);
         let opened = Instant::now();
-        // A question that the stream before did not answer is asked again.
+        // Repeat the progress requests that the previous stream did not answer.
         self.refreshing.extend(self.asked.drain(..).flatten());
         let mut waiting_since = None;
         loop {
@@ -312,7 +312,7 @@ impl<K: Kept> Follower<K> {
                 }
             }
             .map(|since| since + if can_ask { TIMEOUT } else { RELIST_TIMEOUT });
-            // Over REST nothing answers a refresh but a list.
+            // Over REST, only a list can serve a refresh.
             if !can_ask && !self.refreshing.is_empty() {
                 return Ok(Next::List);
             }
@@ -334,7 +334,7 @@ impl<K: Kept> Follower<K> {
                 },
                 heard = self.attend() => match heard {
                     Interruption::Farewell => return Ok(Next::Stop),
-                    // That the server sends what is not looked at any more does no harm for a while.
+                    // Events of lost shards are harmless for a while.
                     Interruption::Shards { lost: true } => narrow = Some(Instant::now() + NARROWING),
                     Interruption::Shards { lost: false } | Interruption::Word => {}
                 },
@@ -349,7 +349,7 @@ impl<K: Kept> Follower<K> {
                         return Ok(Next::List);
                     }
                     waiting_since = Some(Instant::now());
-                    // A stream that cannot be asked any more ends, which its reader sees.
+                    // If the request cannot be sent, the stream is ending, which its reader will see.
                     if stream.ask_progress() {
                         self.asked.push_back(Vec::new());
                     }
@@ -376,7 +376,7 @@ impl<K: Kept> Follower<K> {
     // --- both
 
     fn advance(&mut self) {
-        // Also without a step: whoever waits for an object looks again.
+        // Notify even if the revision is unchanged, so that waiters for an object check again.
         self.advance.send_replace(self.revision());
         self.answer_reached();
     }
@@ -405,7 +405,7 @@ async fn list_at_last(client: Client, request: Request, fleeting: bool) -> Liste
     }
 }
 
-/// What arrives, when it is listed.
+/// Waits for the list of the new shards.
 async fn arrived(arrival: &mut Option<Arrival>) -> (Vec<Since>, Listed) {
     let Some(coming) = arrival else { return std::future::pending().await };
     let listed = coming.list.as_mut().await;
@@ -414,13 +414,13 @@ async fn arrived(arrival: &mut Option<Arrival>) -> (Vec<Since>, Listed) {
     (shards, listed)
 }
 
-/// Says why nothing can be followed, if that is news. What is `fleeting` may be out of reach by now.
+/// Logs a failed list or watch. For a `fleeting` informer, losing access is expected.
 fn tell(resource: &str, error: &Error, fleeting: bool) {
     match error.code() {
         Some(410) => tracing::debug!(resource, "the watch's revision was compacted; relisting"),
         Some(403) if fleeting => tracing::debug!(resource, %error, "the API server is unreachable"),
         Some(_) => tracing::warn!(resource, %error, "list or watch failed"),
-        // Of a broken connection the transport tells once for all that use it.
+        // The transport logs a broken connection once for all its users.
         None => tracing::debug!(resource, %error, "list or watch failed"),
     }
 }

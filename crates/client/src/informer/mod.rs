@@ -33,19 +33,19 @@ pub use snapshot::{Entry, IndexFn};
 pub use store::Store;
 pub use subscription::Subscription;
 
-/// What happened to an object.
+/// A change of an object.
 #[derive(Debug, Clone)]
 pub enum Change<K> {
-    /// It is new in the selection.
+    /// It entered the selection.
     Added(Arc<K>),
     /// It changed.
     Updated {
-        /// As it was.
+        /// The previous state.
         old: Arc<K>,
-        /// As it is.
+        /// The current state.
         new: Arc<K>,
     },
-    /// It is gone, or out of the selection; its last state.
+    /// It was deleted or left the selection. This is its last state.
     Deleted(Arc<K>),
 }
 
@@ -59,35 +59,35 @@ impl<K> Change<K> {
     }
 }
 
-/// A change with what caused it.
+/// A change and its cause.
 #[derive(Debug, Clone)]
 pub struct Event<K> {
-    /// What happened.
+    /// The change.
     pub change: Change<K>,
-    /// The trace of the write; empty where nobody knows (a deletion that was found by listing).
+    /// The trace context of the write. It is empty if unknown, as for a deletion found by a relist.
     pub cause: Cause,
     /// The revision of the write.
     pub revision: i64,
-    /// It was there when the subscription began or the informer listed first.
+    /// Whether the object already existed at the subscription or the first list.
     pub initial: bool,
 }
 
-/// Questions that wait for the informer's task; whoever asks more waits until there is room.
+/// The capacity of the command queue. Further callers wait.
 const QUESTIONS: usize = 256;
 
-/// Those who want to subscribe, until the task takes them up.
+/// The subscribers that the task has not registered yet.
 type Newcomers<K> = Arc<Mutex<Vec<subscription::Feed<K>>>>;
 
 enum Command {
-    /// There are newcomers.
+    /// There are new subscribers.
     Welcome,
-    /// Answers once every event up to the server's revision at the time of asking was handled.
+    /// Replies once all events up to the server's current revision have been handled.
     Refresh(oneshot::Sender<i64>),
-    /// Answers once this revision was handled.
+    /// Replies once this revision has been handled.
     Reach(i64, oneshot::Sender<()>),
 }
 
-/// Handle of an informer; the informer ends when the last one is dropped.
+/// A handle to an informer, which stops when the last one is dropped.
 #[derive(Debug)]
 pub struct Informer<K> {
     commands: mpsc::Sender<Command>,
@@ -115,7 +115,7 @@ impl<K> Clone for Informer<K> {
 
 type Transform<K> = Arc<dyn Fn(&mut K) + Send + Sync>;
 
-/// What an informer follows.
+/// The configuration of an informer.
 pub struct Builder<K> {
     client: Client,
     resource: ApiResource,
@@ -129,7 +129,7 @@ pub struct Builder<K> {
 }
 
 impl<K: Known> Informer<K> {
-    /// Follows objects of a typed kind.
+    /// Watches a typed kind.
     #[must_use]
     pub fn builder(client: &Client) -> Builder<K> {
         Builder::new(client, K::resource())
@@ -172,43 +172,42 @@ impl<K: Kept> Builder<K> {
         self
     }
 
-    /// Keeps objects findable by what `values` says about them.
+    /// Adds an index of the objects by `values`.
     #[must_use]
     pub fn index(mut self, name: &'static str, values: impl Fn(&K) -> Vec<String> + Send + Sync + 'static) -> Self {
         self.indexes.push((name, Arc::new(values)));
         self
     }
 
-    /// Changes each object before it is kept: to drop what is not looked at.
+    /// Transforms each object before it is cached, for example to drop unused fields.
     #[must_use]
     pub fn transform(mut self, transform: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
         self.transform = Some(Arc::new(transform));
         self
     }
 
-    /// Asks the server for metadata only, where it can.
+    /// Requests only metadata, where the server supports that.
     #[must_use]
     pub fn metadata_only(mut self) -> Self {
         self.metadata_only = true;
         self
     }
 
-    /// What is followed may go out of reach, as a Secret does for a node that has no Pod with it any more: a refusal after
-    /// the first list is no news.
+    /// Access may be lost, as a node loses a Secret with its last Pod, so a rejection after the first list is expected.
     #[must_use]
     pub fn fleeting(mut self) -> Self {
         self.fleeting = true;
         self
     }
 
-    /// Only what is in the shards that this claim holds, as they come and go.
+    /// Only the shards that this lease holds.
     #[must_use]
     pub fn within(mut self, claim: &ShardLease) -> Self {
         self.scope = Scope::of(Some(claim));
         self
     }
 
-    /// Starts to follow.
+    /// Starts the informer.
     #[must_use]
     pub fn start(self, tasks: &Tasks) -> Informer<K> {
         let (commands, receiver) = mpsc::channel(QUESTIONS);
@@ -230,13 +229,13 @@ impl<K: Kept> Builder<K> {
 }
 
 impl<K: Kept> Informer<K> {
-    /// Follows objects of a resource known at run time (`DynObject` or `MetaObject`).
+    /// Watches a resource known at run time (`DynObject` or `MetaObject`).
     #[must_use]
     pub fn dynamic(client: &Client, resource: &ApiResource) -> Builder<K> {
         Builder::new(client, resource.clone())
     }
 
-    /// What it follows.
+    /// The watched resource.
     #[must_use]
     pub fn resource(&self) -> &ApiResource {
         &self.resource
@@ -248,31 +247,31 @@ impl<K: Kept> Informer<K> {
         self.store.clone()
     }
 
-    /// Changes from now on, after an addition of everything that is there.
+    /// Subscribes to changes, starting with an addition for every existing object.
     #[must_use]
     pub fn subscribe(&self) -> Subscription<K> {
         let (feed, subscription) = subscription::pair(None);
         if self.commands.is_closed() {
-            // The informer ended, and so has the subscription.
+            // The informer has stopped, so the subscription is closed.
             return subscription;
         }
         self.newcomers.lock().push(feed);
-        // Where there is no room for this, something else is on the way that makes the task look.
+        // If the queue is full, another command will wake the task.
         let _ = self.commands.try_send(Command::Welcome);
         subscription
     }
 
-    /// What happens from the moment on at which this returns. Nothing is told of objects that are there already, nor of
-    /// those that come and go with their shard. Whoever is far behind does not hear of everything, which `missed` says.
+    /// Subscribes to the changes after this call returns. It omits existing objects, and those that come and go with
+    /// their shard. If the subscriber falls far behind, events are dropped and `missed` is notified.
     pub(crate) async fn news(&self, missed: &Arc<Notify>) -> Subscription<K> {
         let (feed, subscription) = subscription::pair(Some(missed.clone()));
         self.newcomers.lock().push(feed);
-        // Whoever answers has taken up the newcomers before.
+        // The task registers new subscribers before it replies.
         self.answer(|reply| Command::Reach(cover::UNSYNCED, reply)).await;
         subscription
     }
 
-    /// The first list is in the store.
+    /// Whether the first list is in the store.
     #[must_use]
     pub fn has_synced(&self) -> bool {
         *self.revision.borrow() > cover::UNSYNCED
@@ -306,17 +305,17 @@ impl<K: Kept> Informer<K> {
         let _ = self.commands.send(ask(reply)).await;
         match answer.await {
             Ok(answer) => answer,
-            // The informer ended: so does the component.
+            // The informer has stopped, so the component is shutting down.
             Err(_) => std::future::pending().await,
         }
     }
 
-    /// It follows the shards of this scope, and not something else or everything.
+    /// Whether it watches exactly the shards of this scope.
     pub(crate) fn is_within(&self, scope: &Scope) -> bool {
         self.scope.is(scope)
     }
 
-    /// How many objects there are in each shard that is followed.
+    /// The number of objects in each watched shard.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<u32, u64> {
         let covered = self.covered.borrow().clone();
@@ -329,14 +328,14 @@ impl<K: Kept> Informer<K> {
         counts
     }
 
-    /// What is at a place is followed.
+    /// Whether the shard of this partition key is watched.
     #[must_use]
     pub fn looks_at(&self, place: &str) -> bool {
         let covered = self.covered.borrow();
         covered.epoch(covered.shard_of(place)).is_some()
     }
 
-    /// Waits until a shard is in the store as it was claimed in this epoch, or later.
+    /// Waits until a shard has been listed in this epoch or a later one.
     pub(crate) async fn covers(&self, shard: u32, epoch: i64) {
         let mut covered = self.covered.clone();
         if covered.wait_for(|covered| covered.epoch(shard) == Some(epoch)).await.is_err() {
@@ -344,7 +343,7 @@ impl<K: Kept> Informer<K> {
         }
     }
 
-    /// Waits until the object at `key` is as `seen` wants it (it gets `None` when there is none).
+    /// Waits until `seen` accepts the object at `key`, which is `None` if it does not exist.
     pub async fn until(&self, key: &ObjectKey, mut seen: impl FnMut(Option<&K>) -> bool) {
         let mut revision = self.revision.clone();
         loop {

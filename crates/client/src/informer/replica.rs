@@ -18,10 +18,10 @@ use crate::key::ObjectKey;
 use crate::object::{ApiResource, Kept, MetaObject};
 use crate::transport::{Listed, RawObject};
 
-/// See the module.
+/// An informer's objects and subscribers.
 pub(super) struct Replica<K> {
     resource: ApiResource,
-    /// The same for those who ask where an object is.
+    /// The same resource, for computing an object's shard.
     group_resource: GroupResource,
     transform: Option<Transform<K>>,
     store: Store<K>,
@@ -31,12 +31,12 @@ pub(super) struct Replica<K> {
     covered: watch::Sender<Arc<Holdings>>,
 }
 
-/// Where a change comes from.
+/// Why an object appeared or disappeared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Origin {
-    /// It happened.
+    /// It was written.
     News,
-    /// The object was there before the informer looked at its shard, or is there although the informer looks away.
+    /// Its shard was acquired or lost.
     Horizon,
 }
 
@@ -64,7 +64,7 @@ impl<K: Kept> Replica<K> {
         &self.cover
     }
 
-    /// Those who want to subscribe get what is there, unless they want news only.
+    /// Registers new subscribers, and sends the existing objects to those that want them.
     pub(super) fn welcome(&mut self, newcomers: &Newcomers<K>) {
         let newcomers = std::mem::take(&mut *newcomers.lock());
         for subscriber in newcomers {
@@ -80,7 +80,7 @@ impl<K: Kept> Replica<K> {
         }
     }
 
-    /// Something else is held now: the objects of shards that are gone leave. True: there were such shards.
+    /// Applies new holdings, and drops the objects of lost shards. Returns whether any shard was lost.
     pub(super) fn hold(&mut self, held: Arc<Holdings>) -> bool {
         if !self.cover.hold(held) {
             return false;
@@ -110,7 +110,7 @@ impl<K: Kept> Replica<K> {
 
     // --- lists
 
-    /// Takes a list of these shards for the truth about them, as far as they are still held: tells the differences.
+    /// Replaces the contents of the listed shards that are still held, and publishes the differences.
     pub(super) fn list(&mut self, shards: &[Since], listed: Listed) {
         let shards: Vec<Since> = shards.iter().filter(|shard| self.cover.wants(shard)).copied().collect();
         let is_listed = |shard: u32| shards.iter().any(|(number, _)| *number == shard);
@@ -119,12 +119,12 @@ impl<K: Kept> Replica<K> {
         for item in listed.items {
             let raw = RawObject { object: item.object, revision: 0, cause: item.cause };
             match self.decode(&raw) {
-                // A server that knows no shards answers with all.
+                // A server without shard selectors returns everything.
                 Ok(entry) if !is_listed(self.shard_of(&*entry.object)) => {}
                 Ok(entry) => {
                     fresh.insert(entry.object.key(), entry);
                 }
-                // Of the last version that could be read it is known that it is there.
+                // The object exists, so its last decodable version stays.
                 Err(error) => {
                     let key = self.unreadable(&raw, &error).map(|meta| meta.key());
                     let known = key.and_then(|key| Some((self.snapshot.get(&key)?.clone(), key)));
@@ -143,7 +143,7 @@ impl<K: Kept> Replica<K> {
         self.tell_cover();
     }
 
-    /// Puts the objects of the listed shards into the snapshot in place of those that are there.
+    /// Replaces the objects of the listed shards in the snapshot.
     fn replace(
         &mut self,
         fresh: BTreeMap<ObjectKey, Entry<K>>,
@@ -151,7 +151,7 @@ impl<K: Kept> Replica<K> {
         is_listed: &dyn Fn(u32) -> bool,
     ) -> Vec<(Change<K>, Cause, i64)> {
         let mut events = Vec::new();
-        // Of shards that are new nothing is there.
+        // New shards have no objects to replace.
         let is_known = self.cover.shards().any(|(shard, _)| is_listed(shard));
         let kept = self.snapshot.iter().filter(|_| is_known);
         let gone: Vec<ObjectKey> = kept
@@ -185,12 +185,12 @@ impl<K: Kept> Replica<K> {
 
     // --- watches
 
-    /// The watch has said everything up to a revision.
+    /// Records that the watch has reached a revision.
     pub(super) fn pass(&mut self, revision: i64) {
         self.cover.pass(revision);
     }
 
-    /// An event of the watch.
+    /// Applies a watch event.
     pub(super) fn apply(&mut self, raw: &RawObject, deleted: bool) {
         let entry = match self.decode(raw) {
             Ok(entry) => entry,
@@ -218,7 +218,7 @@ impl<K: Kept> Replica<K> {
         self.pass(revision);
     }
 
-    /// An object that cannot be read holds nobody up: its last readable version stays, for as long as it is there.
+    /// Skips an undecodable object. Its last decodable version stays until it is deleted.
     fn pass_over(&mut self, raw: &RawObject, deleted: bool, error: &Error) {
         let meta = self.unreadable(raw, error);
         let revision = if raw.revision > 0 { raw.revision } else { meta.as_ref().map_or(0, Kept::revision) };
@@ -239,11 +239,11 @@ impl<K: Kept> Replica<K> {
             transform(&mut object);
         }
         let revision = if raw.revision > 0 { raw.revision } else { object.revision() };
-        // Lists that were read have room for four, and most have one: a copy has room for what there is.
+        // Deserialized vectors have a capacity of at least four and mostly hold one item. Cloning shrinks them.
         Ok(Entry { object: Arc::new(object.clone()), cause: raw.cause, revision })
     }
 
-    /// Reports an object that cannot be read; its metadata, if at least they can be.
+    /// Reports an undecodable object, and returns its metadata if that is valid.
     fn unreadable(&self, raw: &RawObject, error: &Error) -> Option<MetaObject> {
         let resource = self.resource.group_resource();
         let meta: Option<MetaObject> = decode(&self.resource.kind, &raw.object).ok();

@@ -8,15 +8,15 @@ use trireme_telemetry::Cause;
 
 use crate::key::ObjectKey;
 
-/// What an index says about an object.
+/// Computes an object's index values.
 pub type IndexFn<K> = Arc<dyn Fn(&K) -> Vec<String> + Send + Sync>;
 
-/// An object with what is known about its version.
+/// An object with the cause and revision of its version.
 #[derive(Debug)]
 pub struct Entry<K> {
     /// The object.
     pub object: Arc<K>,
-    /// What caused this version.
+    /// The cause of this version.
     pub cause: Cause,
     /// Its revision.
     pub revision: i64,
@@ -30,7 +30,7 @@ impl<K> Clone for Entry<K> {
 
 type Keys = RedBlackTreeMapSync<ObjectKey, ()>;
 
-/// See the module.
+/// An immutable state of an informer's objects.
 pub(super) struct Snapshot<K> {
     objects: RedBlackTreeMapSync<ObjectKey, Entry<K>>,
     /// (index, value) → keys.
@@ -75,7 +75,7 @@ impl<K> Snapshot<K> {
         keys.into_iter().flat_map(Keys::keys).filter_map(|key| self.objects.get(key))
     }
 
-    /// Puts an object in; gives back what was there.
+    /// Inserts an object, and returns the one that it replaces.
     pub(super) fn insert(
         &mut self,
         key: ObjectKey,
@@ -98,7 +98,7 @@ impl<K> Snapshot<K> {
         old
     }
 
-    /// Takes an object out.
+    /// Removes an object.
     pub(super) fn remove(&mut self, key: &ObjectKey, indexes: &[(&'static str, IndexFn<K>)]) -> Option<Entry<K>> {
         let old = self.objects.get(key).cloned()?;
         for (name, values) in indexes {

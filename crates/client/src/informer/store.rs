@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use super::snapshot::{Entry, IndexFn, Snapshot};
 use crate::key::ObjectKey;
 
-/// The objects of an informer. Reading never waits; each call sees one whole state.
+/// An informer's cached objects. Reads never block, and each sees a consistent snapshot.
 pub struct Store<K> {
     current: Arc<ArcSwap<Snapshot<K>>>,
     pub(super) indexes: Arc<[(&'static str, IndexFn<K>)]>,
@@ -34,7 +34,7 @@ impl<K> Store<K> {
         self.current.store(Arc::new(snapshot));
     }
 
-    /// A store that no informer feeds, with these objects: for tests of what reads stores.
+    /// A store with fixed objects, for tests.
     #[must_use]
     pub fn of(indexes: Vec<(&'static str, IndexFn<K>)>, objects: impl IntoIterator<Item = K>) -> Self
     where
@@ -57,7 +57,7 @@ impl<K> Store<K> {
         self.current.load().len()
     }
 
-    /// There is none.
+    /// Whether there are no objects.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -69,7 +69,7 @@ impl<K> Store<K> {
         self.current.load().get(key).map(|entry| entry.object.clone())
     }
 
-    /// The object of a name in a namespace (empty for the cluster's).
+    /// The object with this namespace and name. The namespace is empty for a cluster-scoped one.
     #[must_use]
     pub fn find(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         self.get(&ObjectKey::new(namespace, name))
@@ -93,7 +93,7 @@ impl<K> Store<K> {
         self.current.load().iter().map(|(_, entry)| entry.clone()).collect()
     }
 
-    /// Shows every entry to `look`.
+    /// Calls `look` for every entry.
     pub(crate) fn each(&self, mut look: impl FnMut(&ObjectKey, &Entry<K>)) {
         self.current.load_full().iter().for_each(|(key, entry)| look(key, entry));
     }
@@ -104,7 +104,7 @@ impl<K> Store<K> {
         self.current.load().in_namespace(namespace).map(|entry| entry.object.clone()).collect()
     }
 
-    /// The objects for which the index of this name says `value`.
+    /// The objects with this value in the named index.
     #[must_use]
     pub fn by_index(&self, name: &'static str, value: &str) -> Vec<Arc<K>> {
         self.current.load().by_index(name, value).map(|entry| entry.object.clone()).collect()

@@ -16,22 +16,22 @@ use tokio::sync::mpsc::error::TryRecvError;
 use super::{Change, Event};
 use crate::object::Kept;
 
-/// So many events lie here as they were told.
+/// The number of events that are queued before they are merged.
 const FULL: usize = 4096;
 
-/// There is always room for so many.
+/// The capacity that the queue retains when it is empty.
 const ROOM: usize = 16;
 
-/// The changes of an informer, in order. It takes part until it is dropped.
+/// An informer's changes, in order. Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct Subscription<K> {
     shared: Arc<Shared<K>>,
 }
 
-/// The informer's end of it.
+/// The informer's end of a subscription.
 #[derive(Debug)]
 pub(super) struct Feed<K> {
-    /// Of who wants news only: told when something was left out.
+    /// For a subscriber to new events only: notified when events were merged.
     missed: Option<Arc<Notify>>,
     shared: Arc<Shared<K>>,
 }
@@ -45,15 +45,15 @@ struct Shared<K> {
 #[derive(Debug)]
 struct Pending<K> {
     events: VecDeque<Event<K>>,
-    /// When there are so many, only differences are kept.
+    /// At this length, the events are merged.
     full: usize,
-    /// The informer ended.
+    /// The informer has stopped.
     ended: bool,
     /// The subscriber is gone.
     left: bool,
 }
 
-/// Both ends. Who wants news only says what to notify when some were left out.
+/// Creates both ends. A subscriber to new events only passes `missed`.
 pub(super) fn pair<K>(missed: Option<Arc<Notify>>) -> (Feed<K>, Subscription<K>) {
     let pending = Pending { events: VecDeque::new(), full: FULL, ended: false, left: false };
     let shared = Arc::new(Shared { pending: Mutex::new(pending), told: Notify::new() });
@@ -61,29 +61,29 @@ pub(super) fn pair<K>(missed: Option<Arc<Notify>>) -> (Feed<K>, Subscription<K>)
 }
 
 impl<K> Subscription<K> {
-    /// The next change; `None` when the informer ended. Dropping the future loses nothing.
+    /// The next change, or `None` once the informer has stopped. Cancel safe.
     pub async fn recv(&mut self) -> Option<Event<K>> {
         loop {
             match self.try_recv() {
                 Ok(event) => return Some(event),
                 Err(TryRecvError::Disconnected) => return None,
-                // What is told between the look and the wait leaves a permit.
+                // A notification between the check and the wait leaves a permit.
                 Err(TryRecvError::Empty) => self.shared.told.notified().await,
             }
         }
     }
 
-    /// The next change, if there is one already.
+    /// The next change, without waiting.
     ///
     /// # Errors
-    /// There is none now, or will be none.
+    /// The queue is empty or closed.
     pub fn try_recv(&mut self) -> Result<Event<K>, TryRecvError> {
         let mut pending = self.shared.pending.lock();
         match pending.events.pop_front() {
             Some(event) => Ok(event),
             None if pending.ended => Err(TryRecvError::Disconnected),
             None => {
-                // What a storm needed is not kept for the next.
+                // Release the memory of a burst.
                 pending.events.shrink_to(ROOM);
                 Err(TryRecvError::Empty)
             }
@@ -100,17 +100,17 @@ impl<K> Drop for Subscription<K> {
 }
 
 impl<K: Kept> Feed<K> {
-    /// The subscriber is not told what is there because the informer begins to look at it, nor what it looks away from.
+    /// Whether the subscriber skips the objects that come and go with their shard.
     pub(super) fn news_only(&self) -> bool {
         self.missed.is_some()
     }
 
-    /// Somebody listens.
+    /// Whether the subscriber still exists.
     pub(super) fn is_wanted(&self) -> bool {
         !self.shared.pending.lock().left
     }
 
-    /// Tells a change; false: nobody wants it any more.
+    /// Queues a change. Returns false if the subscriber is gone.
     pub(super) fn send(&self, event: Event<K>) -> bool {
         let mut pending = self.shared.pending.lock();
         if pending.left {
@@ -120,7 +120,7 @@ impl<K: Kept> Feed<K> {
         if pending.events.len() >= pending.full {
             let before = pending.events.len();
             pending.events = differences(std::mem::take(&mut pending.events));
-            // Not again before there is as much to gain: otherwise a subscriber of many objects pays for every event.
+            // Doubling the threshold amortizes the merge.
             pending.full = FULL.max(2 * pending.events.len());
             tracing::debug!(before, after = pending.events.len(), "a subscriber fell behind; coalescing its events");
             if let Some(missed) = &self.missed {
@@ -140,8 +140,8 @@ impl<K> Drop for Feed<K> {
     }
 }
 
-/// The same change from beginning to end, with at most a deletion and an addition of each object, each where its newest
-/// part was.
+/// Merges events to their net effect: at most a deletion and an addition per object, each at the position of its latest
+/// part.
 fn differences<K: Kept>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
     let mut kept: Vec<Option<Event<K>>> = Vec::with_capacity(events.len());
     let mut newest = HashMap::new();
@@ -151,7 +151,7 @@ fn differences<K: Kept>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
         let earlier = known.and_then(|at| kept.get_mut(*at)).and_then(Option::take);
         if let Some(earlier) = earlier {
             match (earlier.change, event.change) {
-                // An object of the name that is gone stands by itself.
+                // The deletion of an earlier object with this name stays separate.
                 (Change::Deleted(old), change @ (Change::Added(_) | Change::Updated { .. })) => {
                     let gone = Event { change: Change::Deleted(old), ..earlier };
                     if let Some(slot) = newest.get(&key).and_then(|at| kept.get_mut(*at)) {
@@ -159,7 +159,7 @@ fn differences<K: Kept>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
                     }
                     event.change = change;
                 }
-                // It was never told of.
+                // The subscriber never saw it.
                 (Change::Added(_), Change::Deleted(_)) => {
                     newest.remove(&key);
                     continue;

@@ -142,7 +142,7 @@ impl Stub {
     }
 }
 
-/// What a gRPC status means: a Kubernetes Status in its details, else a broken connection, else an answer of the server.
+/// Converts a gRPC status: to the Kubernetes Status in its details, a connection error, or a generic Status.
 pub(super) fn failure(endpoint: &str, status: &tonic::Status) -> Error {
     if let Ok(answer) = serde_json::from_slice::<Status>(status.details())
         && answer.code() != 0
@@ -163,7 +163,7 @@ pub(super) fn failure(endpoint: &str, status: &tonic::Status) -> Error {
     Status::failure(code, reason, whole(&Call(status.clone()))).into()
 }
 
-/// A failed call in fewer words than the library's.
+/// A failed call, with a shorter message than tonic's.
 #[derive(Debug)]
 struct Call(tonic::Status);
 
@@ -207,7 +207,7 @@ pub(super) fn to_proto(request: &Request) -> Result<proto::Request, Error> {
     })
 }
 
-/// A cause as it arrives over the watch or in an answer.
+/// Decodes the cause in an event or a response.
 pub(super) fn cause_of(cause: Option<proto::Cause>) -> Cause {
     let Some(cause) = cause else { return Cause::default() };
     Cause {

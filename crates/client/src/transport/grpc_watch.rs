@@ -22,14 +22,14 @@ use super::{RawEvent, RawObject, WatchStream};
 use crate::backoff::Backoff;
 use crate::error::Error;
 
-/// Events that wait for a slow reader before the stream is held up.
+/// The events buffered for a slow reader before the stream is paused.
 const BUFFERED_EVENTS: usize = 1024;
-/// Commands that wait for the task. Whoever opens a selection waits for room, a question is asked again later, and a
-/// selection that could not be closed is found by [`SWEEP`].
+/// The capacity of the command queue. When it is full, an open waits, a progress request is repeated later, and a close
+/// is left to [`SWEEP`].
 const COMMANDS: usize = 256;
-/// Requests that wait for the server; one that takes no more is taken for dead.
+/// The requests buffered for the server. When that is full, the stream is considered dead.
 const REQUESTS: usize = 1024;
-/// How often selections are looked for that nobody listens to any more.
+/// How often selections without a listener are closed.
 const SWEEP: Duration = Duration::from_secs(30);
 
 type Listener = mpsc::Sender<Result<RawEvent, Error>>;
@@ -56,7 +56,7 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Asks for progress; false: not now.
+    /// Requests progress. Returns false if the queue is full.
     pub(super) fn ask_progress(&self) -> bool {
         self.commands.try_send(Command::Progress { id: self.id }).is_ok()
     }
@@ -73,7 +73,7 @@ impl Watches {
     pub(super) fn start(stub: Stub) -> Self {
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let receiver = Arc::new(tokio::sync::Mutex::new(receiver));
-        // A client may be of no service, so these are tasks of its own.
+        // The client may run outside a service, so it has its own tasks.
         Tasks::new(CancellationToken::new()).supervise("watches", move || {
             let (stub, receiver) = (stub.clone(), receiver.clone());
             async move { Owner { stub, listeners: HashMap::new() }.run(&mut *receiver.lock().await).await }
@@ -81,11 +81,11 @@ impl Watches {
         Self { commands, next: std::sync::atomic::AtomicU64::new(1) }
     }
 
-    /// Opens a selection; what goes wrong comes as its first event.
+    /// Opens a selection. A failure arrives as its first event.
     pub(super) async fn open(&self, selection: proto::Request) -> WatchStream {
         let id = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let (listener, events) = mpsc::channel(BUFFERED_EVENTS);
-        // Where the task is gone the listener is dropped, which ends the stream.
+        // If the task is gone, the listener is dropped, which ends the stream.
         let _ = self.commands.send(Command::Open { id, selection: Box::new(selection), listener }).await;
         let selection = Selection { id, commands: self.commands.clone() };
         WatchStream { events, progress: Some(selection), _guard: None }
@@ -106,12 +106,12 @@ impl Owner {
     async fn run(mut self, commands: &mut mpsc::Receiver<Command>) {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
         while let Some(first) = commands.recv().await {
-            // A close or a question about a selection of an earlier stream has nothing to act on.
+            // A close or a progress request for an earlier stream's selection is obsolete.
             if !matches!(first, Command::Open { .. }) {
                 continue;
             }
             let (requests, receiver) = mpsc::channel(REQUESTS);
-            // There is room for all that can be waiting.
+            // The channel has room for every queued command.
             let _ = self.handle(first, &requests);
             match self.stub.open_watches(receiver).await {
                 Ok(events) => {
@@ -125,7 +125,7 @@ impl Owner {
                     }
                 }
                 Err(error) => {
-                    // Those that asked meanwhile wait for the same server.
+                    // The selections that were opened meanwhile depend on the same server.
                     while let Ok(command) = commands.try_recv() {
                         let _ = self.handle(command, &requests);
                     }
@@ -166,7 +166,7 @@ impl Owner {
         }
     }
 
-    /// Closes what nobody listens to.
+    /// Closes the selections without a listener.
     fn sweep(&mut self, requests: &mpsc::Sender<proto::WatchRequest>) -> Result<(), Error> {
         let left: Vec<u64> = self.listeners.iter().filter(|(_, l)| l.is_closed()).map(|(id, _)| *id).collect();
         left.into_iter().try_for_each(|id| self.handle(Command::Close { id }, requests))

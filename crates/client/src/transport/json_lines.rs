@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-/// Collects chunks and gives back whole lines.
+/// Splits chunks into lines.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     buffer: BytesMut,
@@ -15,7 +15,7 @@ impl Lines {
         self.buffer.extend_from_slice(chunk);
     }
 
-    /// The next whole line without its end; empty lines are left out.
+    /// The next complete, non-empty line, without its terminator.
     pub(super) fn next(&mut self) -> Option<Bytes> {
         loop {
             let Some(at) = self.buffer[self.searched..].iter().position(|b| *b == b'\n') else {

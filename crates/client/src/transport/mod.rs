@@ -19,28 +19,28 @@ pub(crate) mod rest;
 
 use grpc_watch::Selection;
 
-/// One request in the terms of Kubernetes.
+/// A Kubernetes API request.
 #[derive(Debug, Clone)]
 pub struct Request {
     /// get, list, watch, create, update, patch, delete or deletecollection.
     pub verb: &'static str,
-    /// Where the object lies.
+    /// The resource.
     pub resource: ApiResource,
     /// Empty: all namespaces, or cluster-scoped.
     pub namespace: String,
-    /// Empty for what concerns a collection.
+    /// Empty for a collection.
     pub name: String,
     /// As in "status"; empty for the object itself.
     pub subresource: String,
     /// The verb's options; `Value::Null` for none.
     pub options: Value,
-    /// What is sent.
+    /// The body.
     pub body: Bytes,
-    /// Type of the body, of a patch its kind.
+    /// The body's content type, which also gives the kind of a patch.
     pub content_type: &'static str,
-    /// The claim under which it is written.
+    /// The fence of a write.
     pub fence: Option<Fence>,
-    /// Only metadata is wanted: a transport may then ask for less, or not.
+    /// Only metadata is needed. A transport may ignore this.
     pub metadata_only: bool,
 }
 
@@ -62,23 +62,23 @@ impl Request {
         }
     }
 
-    /// It changes something.
+    /// Whether it is a write.
     #[must_use]
     pub fn writes(&self) -> bool {
         !matches!(self.verb, "get" | "list" | "watch")
     }
 }
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Debug, Clone, Default)]
 pub struct Answer {
     /// The object, as JSON.
     pub body: Bytes,
-    /// The revision the answer stands for; 0 when the transport does not say.
+    /// The response's revision, or 0 if the transport does not provide it.
     pub revision: i64,
-    /// What the server warns about.
+    /// The server's warnings.
     pub warnings: Vec<String>,
-    /// What caused the object's version.
+    /// The cause of the object's version.
     pub cause: Cause,
 }
 
@@ -87,7 +87,7 @@ pub struct Answer {
 pub struct Item {
     /// The object, as JSON.
     pub object: Bytes,
-    /// What caused its version.
+    /// The cause of its version.
     pub cause: Cause,
 }
 
@@ -96,15 +96,15 @@ pub struct Item {
 pub struct Listed {
     /// The objects.
     pub items: Vec<Item>,
-    /// The revision at which the list was true.
+    /// The revision of the list.
     pub revision: i64,
-    /// Where to go on; empty at the end.
+    /// The token for the next page; empty on the last one.
     pub continue_token: String,
-    /// How many follow.
+    /// The number of remaining objects.
     pub remaining: i64,
 }
 
-/// What a watch says.
+/// A watch event.
 #[derive(Debug, Clone)]
 pub enum RawEvent {
     /// An object matches the selection now.
@@ -115,7 +115,7 @@ pub enum RawEvent {
     Deleted(RawObject),
     /// Every event up to this revision was sent.
     Bookmark(i64),
-    /// The same, in answer to a request for progress, linearizable as of that request.
+    /// Like a bookmark, in response to a progress request, and linearizable as of that request.
     Progress(i64),
 }
 
@@ -124,9 +124,9 @@ pub enum RawEvent {
 pub struct RawObject {
     /// The object, as JSON.
     pub object: Bytes,
-    /// Revision of the event; 0: take the object's.
+    /// The event's revision, or 0 to use the object's.
     pub revision: i64,
-    /// What caused it.
+    /// Its cause.
     pub cause: Cause,
 }
 
@@ -135,19 +135,19 @@ pub struct RawObject {
 pub struct WatchStream {
     /// Events in the order of revisions; after an error nothing follows.
     pub(crate) events: mpsc::Receiver<Result<RawEvent, Error>>,
-    /// Asks for a `Progress` event; `None`: the transport has none.
+    /// Requests `Progress` events, if the transport has them.
     pub(crate) progress: Option<Selection>,
     /// Ends the selection when the stream is dropped.
     pub(crate) _guard: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
 impl WatchStream {
-    /// The next event. `None`: the server ended the watch in order.
+    /// The next event, or `None` if the server closed the watch.
     pub async fn next(&mut self) -> Option<Result<RawEvent, Error>> {
         self.events.recv().await
     }
 
-    /// Asks for progress; false: this transport cannot, or not now.
+    /// Requests progress. Returns false if the transport cannot, or not now.
     #[must_use]
     pub fn ask_progress(&self) -> bool {
         self.progress.as_ref().is_some_and(Selection::ask_progress)
@@ -156,14 +156,14 @@ impl WatchStream {
 
 pub(crate) type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// A way to an API server.
+/// A transport to an API server.
 pub(crate) trait Transport: Send + Sync + std::fmt::Debug {
-    /// One request, one answer.
+    /// Sends a unary request.
     fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Answer>;
     /// A list (or a page of one, when the options limit it).
     fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Listed>;
     /// Opens a selection.
     fn watch<'a>(&'a self, request: &'a Request) -> Reply<'a, WatchStream>;
-    /// Writes can be fenced and causes are kept: it is our API server's gRPC door.
+    /// Whether writes are fenced and causes are stored, which only Trireme's gRPC endpoint supports.
     fn fences(&self) -> bool;
 }

@@ -31,13 +31,13 @@ use crate::object::{MetaObject, Object};
 use crate::tls;
 use crate::token::Bearer;
 
-/// An answer larger than this is refused rather than read.
+/// The size limit of a response.
 const MAX_BODY: usize = 512 << 20;
-/// What a call may take when its options do not say.
+/// The timeout of a call whose options specify none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(65);
-/// A watch that stays silent this long is taken for dead; servers send bookmarks every minute.
+/// A watch that is idle for this long is considered dead; servers send a bookmark every minute.
 const WATCH_SILENCE: Duration = Duration::from_secs(330);
-/// Events that wait for a slow reader before the connection is held up.
+/// The events buffered for a slow reader before the connection is paused.
 const BUFFERED_EVENTS: usize = 256;
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
@@ -192,7 +192,7 @@ fn refused(status: StatusCode, verb: &str, path: &str, body: &[u8]) -> Error {
     }
 }
 
-/// A request as HTTP has it.
+/// An HTTP request.
 struct Wire {
     method: Method,
     path: String,
@@ -210,7 +210,7 @@ impl Wire {
             _ => Method::GET,
         };
         let mut path = path(request);
-        // Options of a delete are its body, everything else's are the query.
+        // A delete's options go in its body, and other verbs' in the query.
         let body = if request.verb == "delete" {
             if request.options.is_null() {
                 None
@@ -331,7 +331,7 @@ impl Transport for Rest {
                 return Err(refused(status, "watch", &wire.path, &body));
             }
             let (send, events) = mpsc::channel(BUFFERED_EVENTS);
-            // A panic is told and ends the stream, and whoever reads it opens another.
+            // A panic is logged and ends the stream, and its reader opens another.
             let tasks = Tasks::new(CancellationToken::new());
             let reader = tasks.spawn("watch", OnPanic::Log, read_watch(answer.into_body(), send));
             Ok(WatchStream { events, progress: None, _guard: Some(Box::new(AbortOnDrop(reader))) })

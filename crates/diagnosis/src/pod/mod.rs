@@ -1,4 +1,4 @@
-//! A Pod: from the scheduler through its node to ready containers. The first step that fails is the diagnosis.
+//! Diagnoses a Pod, from scheduling to readiness. The first step that fails is the answer.
 
 mod containers;
 mod exits;

@@ -1,4 +1,5 @@
-//! Between scheduling and the first container: volumes, the sandbox, its network and images. Failures appear as events.
+//! The steps between scheduling and the first container: volumes, the sandbox, its network and images. Their failures are
+//! in the kubelet's events.
 
 use super::containers::{is_being_made, statuses};
 use crate::answer::{Answer, Component};

@@ -1,4 +1,4 @@
-//! An unscheduled Pod: whether the scheduler has processed it, and what the nodes lack.
+//! Diagnoses an unscheduled Pod.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Whether the proxies and the DNS have applied a Service. Trireme's publish their synced revision in Leases; other
-//! implementations do not, and are not checked.
+//! Checks whether the proxies and DNS servers have applied a Service. Trireme's report their progress in Leases; for others
+//! there is no finding.
 
 use trireme_machinery::time;
 

@@ -1,5 +1,5 @@
-//! What no webhook is asked about, whatever its rules say: who somebody is and what they may do. A webhook that went wrong there could not
-//! be mended any more.
+//! The resources that are never sent to webhooks: authentication and authorization reviews. A broken webhook there could
+//! not be repaired.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What expressions of webhooks and policies can name, and whether they fit.
+//! The CEL environment of webhooks and policies, and type checking against it.
 //!
 //! Upstream: `k8s.io/apiserver/pkg/admission/plugin/cel`.
 

@@ -1,4 +1,4 @@
-//! Group `admissionregistration.k8s.io`: one file a kind.
+//! Group `admissionregistration.k8s.io`: one file per kind.
 
 mod defaults;
 mod excluded;

@@ -1,6 +1,6 @@
-//! Whether the expressions of a ValidatingAdmissionPolicy fit the kinds that it names: the warnings of its `status.typeChecking`.
+//! Type-checks a ValidatingAdmissionPolicy against the kinds that it matches, for `status.typeChecking`.
 //!
-//! A policy is judged by types that are known only when it runs, so nothing is refused for these. Upstream:
+//! The actual types are known only at run time, so these are warnings. Upstream:
 //! `k8s.io/apiserver/pkg/admission/plugin/policy/validating/typechecking.go`.
 
 use std::collections::{BTreeMap, HashMap};

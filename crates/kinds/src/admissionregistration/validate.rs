@@ -1,4 +1,4 @@
-//! What is wrong with webhooks and policies of admission.
+//! Validates webhooks and policies of admission.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! Kubernetes' own groups take only definitions that say whether its reviewers have seen them (KEP-2337).
+//! Definitions in Kubernetes' own groups need an API approval annotation (KEP-2337).
 
 use serde_json::Value;
 use trireme_machinery::go::quote;

@@ -1,6 +1,7 @@
-//! The certificates that a conversion webhook is trusted by.
+//! Validates the CA bundle of a conversion webhook.
 //!
-//! A definition may come with a placeholder that an injector replaces; it is established only then, and can't go back.
+//! A definition may start with a placeholder that an injector replaces. It is established only then, and cannot return to
+//! an invalid bundle.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! Defaults in a schema have to be what the schema wants.
+//! Validates the defaults in a schema against that schema.
 
 use serde_json::Value;
 use trireme_cel::{Interrupt, Meter, limit};

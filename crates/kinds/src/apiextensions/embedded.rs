@@ -1,4 +1,4 @@
-//! Objects of Kubernetes within a custom resource say what they are, and have metadata like any other.
+//! Validates the type and metadata of Kubernetes objects embedded in a custom resource.
 
 use serde_json::{Map, Value};
 use trireme_machinery::field::{self, ErrorList};

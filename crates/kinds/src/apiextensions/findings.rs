@@ -1,4 +1,4 @@
-//! As many errors as are worth an answer. Each may repeat a long path, a pattern or a whole `enum`.
+//! A bounded list of errors. Each may repeat a long path, a pattern or a whole `enum`.
 
 use serde_json::Value;
 use trireme_machinery::field::{Error, ErrorList};

@@ -1,4 +1,4 @@
-//! The formats that are checked, as kube-openapi's `strfmt` has them; any other is only a note.
+//! The string formats that kube-openapi's `strfmt` validates. Others are ignored.
 
 use std::net::Ipv6Addr;
 use std::sync::LazyLock;

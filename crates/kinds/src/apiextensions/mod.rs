@@ -1,8 +1,8 @@
-//! Group `apiextensions.k8s.io`: one file a kind, and what is said of the schemas in it.
+//! Group `apiextensions.k8s.io`, and the validation of its schemas.
 //!
-//! [`props`] is a schema as it is written; [`schema`] checks each of its nodes, [`structural`] the whole, [`default_values`] that
-//! its defaults are [values](values) of it, in their [`formats`] and [`pattern`]s too, [`rules`] that its rules in CEL fit it and cost
-//! little. [`cel`] is how such rules see schemas and values. [`status`] is what the API server says of a definition.
+//! [`props`] is a schema as written. [`schema`] validates each node, [`structural`] the whole, [`default_values`] its
+//! defaults, and [`rules`] the types and costs of its CEL rules. [`values`] validates a value against a schema, with
+//! [`formats`] and [`pattern`]s. [`status`] computes a definition's status.
 
 mod approval;
 mod ca_bundle;

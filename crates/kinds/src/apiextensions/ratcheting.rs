@@ -1,5 +1,6 @@
-//! What an update leaves as it was is not held against it
-//! ([ratcheting](https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-ratcheting)).
+//! [Validation
+//! ratcheting](https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-ratcheting):
+//! an update need not fix the values that it leaves unchanged.
 //!
 //! Upstream: `CorrelatedObject` of `k8s.io/apiserver/pkg/cel/common`.
 

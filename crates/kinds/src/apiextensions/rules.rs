@@ -1,4 +1,4 @@
-//! What is wrong with the rules of a schema: whether each fits the value that it is about, and what all may cost together.
+//! Validates a schema's CEL rules: their types, and their total estimated cost.
 
 use serde_json::Value;
 use trireme_cel::Range;

@@ -1,4 +1,4 @@
-//! What a definition may say in a schema, node by node.
+//! Validates each node of a schema.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;

@@ -1,5 +1,5 @@
-//! What the API server says in a definition's status: which names it has, and whether its kind is served. Reasons and messages
-//! are those of upstream's naming and establishing controllers.
+//! Computes a definition's accepted names and conditions, with the reasons and messages of upstream's naming and
+//! establishing controllers.
 
 use serde_json::Value;
 use trireme_machinery::go::quote;

@@ -1,6 +1,6 @@
-//! What is wrong with a CustomResourceDefinition.
+//! Validates a CustomResourceDefinition.
 //!
-//! Upstream keeps what all versions say alike once, above them, and tells mistakes in it there: `spec.validation` instead of
+//! Upstream hoists fields that are equal in all versions, and reports their errors there: `spec.validation` instead of
 //! `spec.versions[0].schema`.
 
 use std::collections::HashSet;

@@ -1,4 +1,4 @@
-//! Whether a value is what its schema says, in the words of Kubernetes' validator of OpenAPI schemas.
+//! Validates a value against an OpenAPI schema, with Kubernetes' messages.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! Group `apiregistration.k8s.io`: one file a kind.
+//! Group `apiregistration.k8s.io`: one file per kind.
 
 mod api_service;
 mod defaults;

@@ -1,4 +1,4 @@
-//! Group `apps`: one file a kind.
+//! Group `apps`: one file per kind.
 
 mod controller_revision;
 mod daemon_set;

@@ -1,4 +1,4 @@
-//! Group `authentication.k8s.io`: one file a kind.
+//! Group `authentication.k8s.io`: one file per kind.
 
 mod defaults;
 mod self_subject_review;

@@ -1,4 +1,4 @@
-//! Group `authorization.k8s.io`: one file a kind.
+//! Group `authorization.k8s.io`: one file per kind.
 
 mod local_subject_access_review;
 mod self_subject_access_review;

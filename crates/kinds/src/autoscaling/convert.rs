@@ -1,4 +1,4 @@
-//! Version 1 of an autoscaler knows CPU utilisation only; the rest of version 2 stands in its annotations.
+//! Converts autoscalers between v1 and v2. v1 has only CPU utilization, and carries the rest in annotations.
 
 use serde_json::{Map, Value, json};
 

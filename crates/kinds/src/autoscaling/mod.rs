@@ -1,4 +1,4 @@
-//! Group `autoscaling`: one file a kind.
+//! Group `autoscaling`: one file per kind.
 
 mod convert;
 mod defaults;

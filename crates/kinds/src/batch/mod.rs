@@ -1,4 +1,4 @@
-//! Group `batch`: one file a kind.
+//! Group `batch`: one file per kind.
 
 mod cron_job;
 mod defaults;

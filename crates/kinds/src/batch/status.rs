@@ -1,5 +1,5 @@
-//! What the status of a Job may become (upstream's `ValidateJobStatusUpdate`): any controller may manage a Job, and clients
-//! rely on all of them alike. Most rules are applied only when something that they speak of changes.
+//! Validates updates of a Job's status (upstream's `ValidateJobStatusUpdate`), since any controller may manage a Job. Most
+//! rules apply only when their fields change.
 
 use std::collections::HashSet;
 

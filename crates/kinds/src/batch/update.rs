@@ -1,4 +1,4 @@
-//! What may not change in the spec of a Job.
+//! The immutable fields of a Job's spec.
 
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;

@@ -1,4 +1,4 @@
-//! What is wrong with the spec of a Job, in a Job or in the template of a CronJob.
+//! Validates the spec of a Job, in a Job or in the template of a CronJob.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;

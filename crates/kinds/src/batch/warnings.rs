@@ -1,4 +1,4 @@
-//! What clients are warned of in a Job or in a CronJob (upstream's `WarningsForJobSpec`).
+//! Warnings about a Job or in a CronJob (upstream's `WarningsForJobSpec`).
 
 use serde_json::Value;
 use trireme_machinery::meta;

@@ -1,4 +1,4 @@
-//! Group `certificates.k8s.io`: one file a kind.
+//! Group `certificates.k8s.io`: one file per kind.
 
 mod certificate_signing_request;
 mod cluster_trust_bundle;

@@ -1,4 +1,4 @@
-//! What is wrong with a signer's answer to a PodCertificateRequest.
+//! Validates the status that a signer writes to a PodCertificateRequest.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! What is wrong with what a PodCertificateRequest asks for.
+//! Validates the spec of a PodCertificateRequest.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

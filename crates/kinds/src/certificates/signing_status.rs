@@ -1,5 +1,5 @@
-//! Who may say what of a CertificateSigningRequest: an approver gives the verdict, a signer the certificate, and neither is
-//! ever taken back. They are two subresources so that they can be two permissions.
+//! The `approval` and `status` subresources of a CertificateSigningRequest. An approver decides and a signer adds the
+//! certificate, under separate permissions, and neither can be undone.
 
 use std::collections::HashSet;
 

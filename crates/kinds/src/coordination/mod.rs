@@ -1,4 +1,4 @@
-//! Group `coordination.k8s.io`: one file a kind.
+//! Group `coordination.k8s.io`: one file per kind.
 
 mod lease;
 

@@ -1,4 +1,4 @@
-//! What may change of a PersistentVolumeClaim (upstream's `ValidatePersistentVolumeClaimUpdate` and `…StatusUpdate`).
+//! Validates updates of a PersistentVolumeClaim (upstream's `ValidatePersistentVolumeClaimUpdate` and `…StatusUpdate`).
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

@@ -1,4 +1,4 @@
-//! What is wrong with an Event, of either group. The words are those of the core group's fields.
+//! Validates an Event of either group, using the core group's field names.
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

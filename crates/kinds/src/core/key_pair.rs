@@ -1,4 +1,4 @@
-//! Why a certificate and a key can't serve TLS together, in the words of Go's `tls.X509KeyPair`.
+//! Checks that a certificate matches its key, with the messages of Go's `tls.X509KeyPair`.
 
 use x509_parser::pem::Pem;
 use x509_parser::public_key::PublicKey;

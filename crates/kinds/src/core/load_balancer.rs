@@ -1,4 +1,4 @@
-//! What is wrong with `status.loadBalancer`, of a Service or of an Ingress.
+//! Validates `status.loadBalancer`, of a Service or of an Ingress.
 
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;

@@ -1,4 +1,4 @@
-//! The core group: one file a kind.
+//! The core group: one file per kind.
 
 mod binding;
 mod claim_update;

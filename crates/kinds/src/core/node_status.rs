@@ -1,4 +1,4 @@
-//! What is wrong with the status of a Node (upstream's `ValidateNode` and `ValidateNodeUpdate`).
+//! Validates the status of a Node (upstream's `ValidateNode` and `ValidateNodeUpdate`).
 
 use std::collections::HashSet;
 

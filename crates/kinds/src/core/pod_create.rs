@@ -1,4 +1,4 @@
-//! What the spec of a new Pod gets after admission has changed it (upstream's `podStrategy.PrepareForCreate`).
+//! Completes a new Pod's spec after mutating admission (upstream's `podStrategy.PrepareForCreate`).
 
 use serde_json::{Value, json};
 use trireme_machinery::{resources, tree};

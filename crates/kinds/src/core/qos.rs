@@ -1,4 +1,4 @@
-//! The quality of service that a Pod's requests and limits come to.
+//! Computes a Pod's QoS class.
 
 use serde_json::Value;
 use trireme_machinery::quantity::Quantity;

@@ -1,4 +1,4 @@
-//! A Service that changes its type loses what the new type has no use for, if the client left it as it was.
+//! When a Service's type changes, drops the fields that the new type does not use, unless the client changed them.
 
 use serde_json::Value;
 

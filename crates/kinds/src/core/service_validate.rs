@@ -1,4 +1,4 @@
-//! What is wrong with a Service.
+//! Validates a Service.
 
 use std::collections::HashSet;
 use std::net::IpAddr;

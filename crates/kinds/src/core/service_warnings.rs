@@ -1,4 +1,4 @@
-//! What clients are warned of in a Service.
+//! Warnings about a Service.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! What clients are warned of in a PersistentVolume or in a claim of one.
+//! Warnings about a PersistentVolume or in a claim of one.
 
 use serde_json::Value;
 use trireme_machinery::meta;

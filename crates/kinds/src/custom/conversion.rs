@@ -1,4 +1,4 @@
-//! Who converts custom resources between the versions of their kind.
+//! A definition's conversion strategy.
 
 use serde_json::Value;
 use trireme_machinery::meta;

@@ -1,6 +1,6 @@
-//! Decoding a custom resource: what its schema does not know is dropped, and nulls where none may be.
+//! Decodes a custom resource: prunes unknown fields, and nulls in fields that are not nullable.
 //!
-//! Values keep whatever type they came with: validation says what does not fit.
+//! Values keep their types, and validation reports mismatches.
 
 use serde_json::Value;
 use trireme_machinery::schema::decode::{DecodeError, Strictness, normalise};

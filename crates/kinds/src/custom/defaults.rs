@@ -1,7 +1,7 @@
-//! Whether an object has room for its defaults.
+//! Limits the size of an object after defaulting.
 //!
-//! A default stands once in a schema and in every item of a list: a small object can stand for gigabytes. Such an object gets no
-//! defaults and can't be written. If its definition makes it so afterwards it is served as it is stored, and can be deleted.
+//! A default is copied into every list item, so a small object can expand to gigabytes. Such an object is not defaulted and
+//! cannot be written. If a later change of its definition causes this, it is served as stored and can be deleted.
 
 use serde_json::Value;
 use trireme_machinery::field;

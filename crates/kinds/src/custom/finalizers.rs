@@ -1,4 +1,4 @@
-//! Finalizers of custom resources that two writers may come to call the same: upstream warns of their names.
+//! Warns, as upstream does, about finalizer names that are not qualified by a domain.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The rules of a custom resource: its schema, and what its definition says beside.
+//! The hooks of a custom resource, built from its definition.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,4 @@
-//! Items of sets and of lists with keys stand once.
+//! Checks that the items of sets and of map lists are unique.
 
 use std::collections::HashMap;
 

@@ -1,8 +1,7 @@
-//! Kinds that CustomResourceDefinitions define.
+//! The kinds of CustomResourceDefinitions.
 //!
-//! A version of a definition becomes a [`Kind`] like a built-in one, so that its objects take the same way through the API server:
-//! the [types](schema) of its schema, and [hooks] that check values against it. Only decoding differs ([`decode`]): a value keeps
-//! the type it came with, and validation says what does not fit.
+//! Each version of a definition becomes a [`Kind`], with [types](schema) and [hooks], so its objects take the same path
+//! through the API server as built-in ones. Only decoding differs ([`decode`]).
 
 mod columns;
 mod conversion;

@@ -1,5 +1,5 @@
-//! What a custom resource has at the paths of its scale has to fit into a Scale: upstream's `ValidateScaleSpec` and
-//! `ValidateScaleStatus`.
+//! Validates the fields that a custom resource's Scale refers to (upstream's `ValidateScaleSpec` and
+//! `ValidateScaleStatus`).
 
 use serde_json::Value;
 use trireme_machinery::field::{self, Error};

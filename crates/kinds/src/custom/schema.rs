@@ -1,4 +1,4 @@
-//! The types of a custom resource: what ownership, defaults and published documents work from.
+//! Converts a definition's schema to the types that ownership, defaulting and OpenAPI use.
 
 use trireme_machinery::schema::{
     Field, ListKind, Object, PatchStrategy, Presence, Schema, SchemaBuilder, Shape, Type, TypeId,

@@ -1,4 +1,4 @@
-//! Group `discovery.k8s.io`: one file a kind.
+//! Group `discovery.k8s.io`: one file per kind.
 
 mod defaults;
 mod endpoint_slice;

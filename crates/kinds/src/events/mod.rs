@@ -1,4 +1,4 @@
-//! Group `events.k8s.io`: one file a kind.
+//! Group `events.k8s.io`: one file per kind.
 
 mod event;
 

@@ -1,4 +1,4 @@
-//! Group `flowcontrol.apiserver.k8s.io`: one file a kind.
+//! Group `flowcontrol.apiserver.k8s.io`: one file per kind.
 
 mod defaults;
 mod flow_schema;

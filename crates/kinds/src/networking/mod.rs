@@ -1,4 +1,4 @@
-//! Group `networking.k8s.io`: one file a kind.
+//! Group `networking.k8s.io`: one file per kind.
 
 mod defaults;
 mod ingress;

@@ -1,4 +1,4 @@
-//! Group `node.k8s.io`: one file a kind.
+//! Group `node.k8s.io`: one file per kind.
 
 mod runtime_class;
 

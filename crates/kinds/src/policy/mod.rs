@@ -1,4 +1,4 @@
-//! Group `policy`: one file a kind.
+//! Group `policy`: one file per kind.
 
 mod pod_disruption_budget;
 

@@ -1,4 +1,4 @@
-//! What ResourceClaims cost: devices of each class, also under the names by which Pods ask for them as for extended resources.
+//! The quota usage of ResourceClaims: devices per class, also under their extended resource names.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,7 @@
-//! ResourceQuotas: which objects a limit counts, and what each of them costs.
+//! Computes the quota usage of objects, for both admission and the quota controller.
 //!
-//! Admission charges by these rules before an object is written, a controller counts by them what is there.
-//!
-//! Every resource that is stored in namespaces is counted under `count/RESOURCE.GROUP`, older ones also under their own name, and a
-//! few cost more than their number: [`pods`], [`services`], [`volumes`] (PersistentVolumeClaims) and [`devices`]
-//! (ResourceClaims).
+//! Every namespaced resource counts under `count/RESOURCE.GROUP`, and older ones also under their own name. [`pods`],
+//! [`services`], [`volumes`] (PersistentVolumeClaims) and [`devices`] (ResourceClaims) use more than a count.
 
 mod devices;
 mod pods;

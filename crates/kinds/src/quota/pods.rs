@@ -1,4 +1,4 @@
-//! What Pods cost: all they ask for, as long as they may run.
+//! The quota usage of Pods that have not terminated.
 
 use std::collections::{BTreeMap, BTreeSet};
 

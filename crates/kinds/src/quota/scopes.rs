@@ -1,4 +1,4 @@
-//! Which objects a quota looks at: those for which all its scopes hold.
+//! Matches objects against a quota's scopes.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What Services cost: ports on nodes, and load balancers.
+//! The quota usage of Services: node ports and load balancers.
 
 use serde_json::Value;
 use trireme_machinery::resources::Resources;

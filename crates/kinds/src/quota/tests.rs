@@ -1,4 +1,4 @@
-//! What objects cost, as Kubernetes' evaluators and a recorded cluster have it.
+//! Expected usage, from Kubernetes' evaluators and a recorded cluster.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! What PersistentVolumeClaims cost: storage, in all and of each class.
+//! The quota usage of PersistentVolumeClaims, in total and per class.
 
 use serde_json::Value;
 use trireme_machinery::meta;

@@ -1,4 +1,4 @@
-//! Group `rbac.authorization.k8s.io`: one file a kind.
+//! Group `rbac.authorization.k8s.io`: one file per kind.
 
 mod cluster_role;
 mod cluster_role_binding;

@@ -1,4 +1,4 @@
-//! What is wrong with roles and bindings.
+//! Validates roles and bindings.
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

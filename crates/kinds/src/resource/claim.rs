@@ -1,4 +1,4 @@
-//! What a claim asks for.
+//! Validates the spec of a ResourceClaim.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;

@@ -1,4 +1,4 @@
-//! What a claim got, who uses it, and what drivers say of its devices (upstream's `ValidateResourceClaimStatusUpdate`).
+//! Validates the status of a ResourceClaim (upstream's `ValidateResourceClaimStatusUpdate`).
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

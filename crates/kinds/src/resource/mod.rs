@@ -1,4 +1,4 @@
-//! Group `resource.k8s.io`: one file a kind.
+//! Group `resource.k8s.io`: one file per kind.
 
 mod claim;
 mod claim_status;

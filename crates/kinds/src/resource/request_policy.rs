@@ -1,4 +1,4 @@
-//! In which amounts a shared device gives of a capacity (upstream's `validateRequestPolicy`).
+//! Validates the request policy of a shared device's capacity (upstream's `validateRequestPolicy`).
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::quantity::Quantity;

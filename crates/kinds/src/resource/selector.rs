@@ -1,4 +1,4 @@
-//! Which devices are meant: expressions about a device.
+//! CEL device selectors.
 //!
 //! Upstream: `k8s.io/dynamic-resource-allocation/cel`.
 

@@ -1,4 +1,4 @@
-//! What a driver says of the devices it has.
+//! Validates the spec of a ResourceSlice.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;

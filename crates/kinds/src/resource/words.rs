@@ -1,4 +1,4 @@
-//! Names and what else is said of devices in more than one kind.
+//! Validators that several kinds of the group share.
 
 use std::collections::HashSet;
 

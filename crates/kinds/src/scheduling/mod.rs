@@ -1,4 +1,4 @@
-//! Group `scheduling.k8s.io`: one file a kind.
+//! Group `scheduling.k8s.io`: one file per kind.
 
 mod defaults;
 mod priority_class;

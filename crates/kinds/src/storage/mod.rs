@@ -1,4 +1,4 @@
-//! Group `storage.k8s.io`: one file a kind.
+//! Group `storage.k8s.io`: one file per kind.
 
 mod csi_driver;
 mod csi_node;

@@ -1,4 +1,4 @@
-//! What is said of several kinds of the group.
+//! Validators that several kinds of the group share.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;

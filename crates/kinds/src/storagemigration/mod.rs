@@ -1,4 +1,4 @@
-//! Group `storagemigration.k8s.io`: one file a kind.
+//! Group `storagemigration.k8s.io`: one file per kind.
 
 mod storage_version_migration;
 

@@ -23,7 +23,7 @@ use crate::storage::codec::Codec;
 pub(crate) struct Behind {
     store: Arc<testing::Objects>,
     cache: Arc<testing::Objects>,
-    /// How often somebody wanted the cache to catch up.
+    /// The recent events, to detect repetitions. No I/O.
     pub(crate) waits: AtomicUsize,
     made: Mutex<Vec<Value>>,
 }

@@ -1,4 +1,4 @@
-//! Deletes bootstrap tokens whose time is over.
+//! Deletes expired bootstrap tokens.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ struct Cleaner {
     clock: Clock,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let tokens = cluster.bootstrap_tokens();
     let controller = cluster.leading(NAME).watch(&tokens, |token| vec![token.key()]);
@@ -37,7 +37,7 @@ impl Reconciler for Cleaner {
         }
         let tokens = self.client.namespaced::<Secret>(&key.namespace);
         match tokens.delete(&key.name, &DeleteParams::uid(token.uid())).await {
-            // Gone already, or another one by that name.
+            // It is already gone, or has been replaced.
             Err(error) if error.is_not_found() || error.is_conflict() => Ok(Action::Done),
             other => other.map(|_| Action::Done).map_err(Into::into),
         }

@@ -1,5 +1,5 @@
-//! Bootstrap tokens, with which machines join that are nobody yet. Each signs what is published about the cluster, so that who
-//! has a token knows whom to believe ([`signer`]), and is deleted when its time is over ([`cleaner`]).
+//! Bootstrap tokens, with which new machines join. Each signs the published cluster information, so that its holder can
+//! verify the CA ([`signer`]), and is deleted when it expires ([`cleaner`]).
 
 pub(crate) mod cleaner;
 pub(crate) mod signer;
@@ -10,18 +10,18 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use trireme_machinery::time;
 
-/// The namespace of the Secrets that are tokens, their type, and what their names begin with.
+/// The namespace, type and name prefix of the token Secrets.
 pub(crate) const NAMESPACE: &str = "kube-system";
 pub(crate) const TYPE: &str = "bootstrap.kubernetes.io/token";
 const PREFIX: &str = "bootstrap-token-";
 
-/// What a token says under this key; empty if nothing.
+/// The token's value for this key, or an empty string.
 fn text<'a>(token: &'a Secret, key: &str) -> &'a str {
     let value = token.data.as_ref().and_then(|data| data.get(key));
     value.and_then(|value| std::str::from_utf8(&value.0).ok()).unwrap_or_default()
 }
 
-/// How long a token is still good; `None` without an end. What is no time is over.
+/// The token's remaining lifetime, or `None` if it never expires. An invalid expiry counts as expired.
 fn left(token: &Secret, now: Timestamp) -> Option<Duration> {
     let end = text(token, "expiration");
     let left = |end: Timestamp| Duration::try_from(end.duration_since(now)).unwrap_or_default();
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
     use k8s_openapi::ByteString;
 
-    /// A token with these texts.
+    /// A token with this data.
     pub(super) fn token(name: &str, data: &[(&str, &str)]) -> Secret {
         let data = data.iter().map(|(key, value)| ((*key).to_owned(), ByteString(value.as_bytes().to_vec())));
         let mut token = Secret { data: Some(data.collect()), ..Secret::default() };
@@ -47,7 +47,7 @@ mod tests {
         let left = |end: &str| left(&token("t", &[("expiration", end)]), now);
         assert_eq!(left(""), None);
         assert_eq!(left("2026-01-01T01:00:00+00:30"), Some(Duration::from_secs(1800)));
-        // The last is no time in the form of RFC 3339, so the API server lets nobody in with such a token either.
+        // The last is not RFC 3339, so the API server rejects such a token too.
         for over in ["2025-12-31T23:59:59Z", "soon", "2027-01-01 00:00:00Z"] {
             assert_eq!(left(over), Some(Duration::ZERO), "{over}");
         }

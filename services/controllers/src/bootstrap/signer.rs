@@ -1,4 +1,4 @@
-//! Signs what `kube-public/cluster-info` says about the cluster with each bootstrap token that is meant for it.
+//! Signs `kube-public/cluster-info` with each bootstrap token that has the signing usage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::{PREFIX, left, text};
 use crate::cluster::Cluster;
 
 const NAME: &str = "bootstrap-signer";
-/// Namespace and name of the ConfigMap, what is signed in it, and what the keys of signatures begin with.
+/// The ConfigMap's namespace and name, its signed key, and the prefix of the signatures' keys.
 pub(crate) const NAMESPACE: &str = "kube-public";
 pub(crate) const CONFIG_MAP: &str = "cluster-info";
 const SIGNED: &str = "kubeconfig";
@@ -28,7 +28,7 @@ struct Signer {
     clock: Clock,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (maps, tokens) = (cluster.cluster_info(), cluster.bootstrap_tokens());
     let it = || vec![ObjectKey::new(NAMESPACE, CONFIG_MAP)];
@@ -53,13 +53,13 @@ impl Reconciler for Signer {
             let map = ConfigMap { data: Some(signed), ..(*map).clone() };
             self.client.namespaced::<ConfigMap>(NAMESPACE).update(&PostParams::default(), &map).await?;
         }
-        // The next one that ends takes its signature with it.
+        // A token's signature is removed when it expires.
         let next = tokens.iter().filter_map(|token| left(token, now)).filter(|left| !left.is_zero()).min();
         Ok(next.map_or(Action::Done, Action::RequeueAfter))
     }
 }
 
-/// The data with the signatures that it should have, and no others; `None` if there is nothing to sign.
+/// The data with exactly the wanted signatures, or `None` if there is nothing to sign.
 fn signed<'a>(
     data: &BTreeMap<String, String>,
     tokens: impl Iterator<Item = &'a Secret>,
@@ -74,7 +74,7 @@ fn signed<'a>(
     Some(signed)
 }
 
-/// Id and secret of a token that signs.
+/// The ID and secret of a token that may sign.
 fn key(token: &Secret, now: Timestamp) -> Option<(&str, &str)> {
     let id = token.metadata.name.as_deref()?.strip_prefix(PREFIX)?;
     let is_id = id.len() == 6 && id.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
@@ -84,7 +84,7 @@ fn key(token: &Secret, now: Timestamp) -> Option<(&str, &str)> {
     (signs && !secret.is_empty()).then_some((id, secret))
 }
 
-/// A JSON Web Signature (HS256) without what it signs.
+/// A detached JSON Web Signature (HS256).
 fn signature(content: &str, id: &str, secret: &str) -> String {
     let header = URL_SAFE_NO_PAD.encode(json!({"alg": "HS256", "kid": id}).to_string());
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());

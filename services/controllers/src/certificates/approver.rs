@@ -1,5 +1,5 @@
-//! Approves what nodes ask for themselves: certificates with which kubelets come to the API server, where the sender may have
-//! them (`system:certificates.k8s.io:certificatesigningrequests:nodeclient` and `:selfnodeclient`).
+//! Approves requests for kubelet client certificates if the requester is authorized
+//! (`system:certificates.k8s.io:certificatesigningrequests:nodeclient` and `:selfnodeclient`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::{APPROVED, DENIED, condition, is_issued, with_condition};
 use crate::cluster::Cluster;
 
 const NAME: &str = "certificatesigningrequest-approving";
-/// When to ask again whether a node may have what it wants.
+/// How long to wait before repeating a denied authorization check.
 const AGAIN: Duration = Duration::from_secs(60);
 
 struct Approver {
@@ -25,7 +25,7 @@ struct Approver {
     clock: Clock,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let requests = cluster.signing_requests();
     let controller = cluster.leading(NAME).watch(&requests, |request| vec![request.key()]);
@@ -59,13 +59,13 @@ impl Reconciler for Approver {
                 return Ok(Action::Done);
             }
         }
-        // It may be allowed later, or somebody approves by hand.
+        // It may be authorized later, or approved manually.
         Ok(Action::RequeueAfter(AGAIN))
     }
 }
 
 impl Approver {
-    /// Whether the sender may create this subresource of signing requests.
+    /// Whether the requester may create this subresource of signing requests.
     async fn may(&self, request: &CertificateSigningRequest, right: &str) -> Result<bool, ReconcileError> {
         let spec = &request.spec;
         let attributes = ResourceAttributes {

@@ -1,4 +1,4 @@
-//! Deletes requests that are over: an hour after they were answered, a day after they were made if nobody did.
+//! Deletes requests an hour after they were decided, or after a day if they were not.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ struct Cleaner {
     clock: Clock,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let requests = cluster.signing_requests();
     let controller = cluster.leading(NAME).watch(&requests, |request| vec![request.key()]);
@@ -31,7 +31,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// When the request is over; `None` while somebody may still sign it.
+/// When to delete the request, or `None` while it may still be signed.
 fn end(request: &CertificateSigningRequest) -> Option<Timestamp> {
     let made = request.metadata.creation_timestamp.as_ref()?.0;
     let approved = condition(request, APPROVED).filter(|_| is_issued(request));

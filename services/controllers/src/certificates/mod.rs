@@ -1,5 +1,5 @@
-//! CertificateSigningRequests. What nodes ask for themselves is approved where they may ([`approver`]), what is approved, by
-//! whomever, is signed by the cluster's authority ([`signer`]), and what is over is deleted ([`cleaner`], [`pod_cleaner`]).
+//! CertificateSigningRequests: approval of nodes' requests ([`approver`]), signing with the cluster's CA ([`signer`]), and
+//! deletion of old ones ([`cleaner`], [`pod_cleaner`]).
 
 pub(crate) mod approver;
 pub(crate) mod cleaner;
@@ -24,7 +24,7 @@ fn is_issued(request: &CertificateSigningRequest) -> bool {
     request.status.as_ref().is_some_and(|status| status.certificate.is_some())
 }
 
-/// The request with one condition more.
+/// The request with an added condition.
 fn with_condition(
     request: &CertificateSigningRequest,
     kind: &str,

@@ -1,5 +1,4 @@
-//! Deletes requests for certificates of Pods a quarter of an hour after they were made. By then the kubelet has its answer, or
-//! asks anew.
+//! Deletes PodCertificateRequests after 15 minutes. By then the kubelet has its certificate or has created a new request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +21,7 @@ struct Cleaner {
     clock: Clock,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let resource = ApiResource::of::<PodCertificateRequest>();
     let requests = cluster.in_shards::<MetaObject>(&resource, |informer| informer.metadata_only());
@@ -32,10 +31,10 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// How long the request is kept yet.
+/// The time until the request is deleted.
 fn left(request: &MetaObject, now: Timestamp) -> Duration {
     let made = request.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
-    // What is over has a negative time left.
+    // An expired request has a negative remainder.
     Duration::try_from(KEPT - now.duration_since(made)).unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! What the cluster's signers certify: for each the rules that Kubernetes documents. Pure.
+//! The documented constraints of each built-in signer. No I/O.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,9 @@ use trireme_pki::{Name, Request, Usage};
 pub(super) enum Signer {
     /// For clients of the API server.
     Client,
-    /// For kubelets as such clients.
+    /// For kubelets as clients of the API server.
     KubeletClient,
-    /// For kubelets' own servers.
+    /// For kubelets' serving certificates.
     KubeletServing,
 }
 
@@ -19,7 +19,7 @@ const SIGNATURE: &str = "digital signature";
 const ENCIPHERMENT: &str = "key encipherment";
 
 impl Signer {
-    /// The signer of a name; `None` if others sign for it.
+    /// The built-in signer of this name, if any.
     pub(super) fn named(name: &str) -> Option<Self> {
         match name {
             "kubernetes.io/kube-apiserver-client" => Some(Self::Client),
@@ -29,12 +29,12 @@ impl Signer {
         }
     }
 
-    /// What its certificates are for.
+    /// The key usage of its certificates.
     pub(super) fn usage(self) -> Usage {
         if self == Self::KubeletServing { Usage::Server } else { Usage::Client }
     }
 
-    /// Why it does not sign the request, if it does not.
+    /// The reason to reject the request, if any.
     pub(super) fn objection(self, request: &Request, usages: &[String]) -> Option<String> {
         match self {
             Self::Client => client(usages),
@@ -72,13 +72,13 @@ fn not_a_node(request: &Request) -> Option<&'static str> {
     (!is_node).then_some("subject common name does not begin with system:node:")
 }
 
-/// A server without an address.
+/// Rejects a serving certificate without an address.
 fn nowhere(request: &Request) -> Option<&'static str> {
     let has_host = request.names.iter().any(|name| matches!(name, Name::Dns(_) | Name::Address(_)));
     (!has_host).then_some("DNS or IP subjectAltName is required")
 }
 
-/// Further names that a kubelet does not get, in the order in which they are told.
+/// Rejects the alternative names that a kubelet may not have, in upstream's order.
 fn unwanted(request: &Request, may_have_hosts: bool) -> Option<&'static str> {
     let objections = request.names.iter().filter_map(|name| match name {
         Name::Dns(_) | Name::Address(_) if may_have_hosts => None,
@@ -90,7 +90,7 @@ fn unwanted(request: &Request, may_have_hosts: bool) -> Option<&'static str> {
     objections.min().map(|(_, objection)| objection)
 }
 
-/// Kubelets want exactly these usages; keys that are not RSA's encipher nothing.
+/// Kubelets must request exactly these usages. Only RSA keys have key encipherment.
 fn other_usages(usages: &[String], purpose: &str) -> Option<String> {
     let mut wanted = BTreeSet::from([SIGNATURE, ENCIPHERMENT, purpose]);
     let asked: BTreeSet<&str> = usages.iter().map(String::as_str).collect();
@@ -104,8 +104,8 @@ fn other_usages(usages: &[String], purpose: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// What the situations `csr-kubelet-auto` and `csr-kubelet-serving` ask for: nodes' certificates, without further names
-    /// and with an address and a name.
+    /// The requests of the situations `csr-kubelet-auto` and `csr-kubelet-serving`: one without alternative names, and
+    /// one with an address and a name.
     const NODE: &str = "-----BEGIN CERTIFICATE REQUEST-----
 MIICejCCAWICAQAwNTEVMBMGA1UECgwMc3lzdGVtOm5vZGVzMRwwGgYDVQQDDBNz
 eXN0ZW06bm9kZTpzaXQtb25lMIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8AMIIBCgKC

@@ -1,4 +1,4 @@
-//! Signs what was approved with the cluster's authority, for the signers of Kubernetes' own.
+//! Signs approved requests for the built-in signers with the cluster's CA.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use super::{APPROVED, FAILED, condition, is_issued, with_condition};
 use crate::cluster::Cluster;
 
 const NAME: &str = "certificatesigningrequest-signing";
-/// No certificate is good for less.
+/// The minimum validity of a certificate.
 const SHORTEST: Duration = Duration::from_secs(600);
 
-/// Where the authority is, and how long what it signs is good at most.
+/// The CA's files, and the maximum validity.
 #[derive(Debug, Clone)]
 pub(crate) struct Signing {
     pub(crate) certificate: PathBuf,
@@ -34,7 +34,7 @@ struct CsrSigner {
     signing: Signing,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster, signing: Signing) -> (Controller, Arc<dyn Reconciler>) {
     let requests = cluster.signing_requests();
     let controller = cluster.leading(NAME).watch(&requests, |request| vec![request.key()]);
@@ -57,7 +57,7 @@ impl Reconciler for CsrSigner {
 }
 
 impl CsrSigner {
-    /// The request with its certificate, or with why it gets none.
+    /// The request with its certificate, or with a Failed condition.
     fn answer(
         &self,
         signer: Signer,
@@ -75,7 +75,7 @@ impl CsrSigner {
             enciphers: has("key encipherment"),
             lasts: lasts(spec.expiration_seconds, self.signing.longest),
         };
-        // Read anew each time: the authority may have been renewed.
+        // Loaded each time, since the CA may have been renewed.
         let authority = Authority::load(&self.signing.certificate, &self.signing.key)?;
         let mut signed = request.clone();
         let certificate = authority.sign(&asked, &terms)?.into_bytes();
@@ -84,7 +84,7 @@ impl CsrSigner {
     }
 }
 
-/// How long a certificate is good for which so many seconds were asked.
+/// The validity for a request of this many seconds.
 fn lasts(asked: Option<i32>, longest: Duration) -> Duration {
     let asked = asked.map(|seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
     asked.map_or(longest, |asked| asked.max(SHORTEST).min(longest))

@@ -1,4 +1,4 @@
-//! Taking orphans in and letting strays go.
+//! Adopts matching orphans, and releases objects that no longer match.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use trireme_client::{Client, Error, Known, Patch, PatchParams};
 
 use super::owner::{Sorted, reference_to};
 
-/// Does what the sorting found; gives back the owner's own, the adopted among them.
+/// Adopts and releases objects, and returns those that the owner now controls.
 pub(crate) async fn settle<K: Known, O: Known>(
     client: &Client,
     owner: &O,
@@ -45,7 +45,7 @@ pub(crate) async fn settle_with_finalizer<K: Known, O: Known>(
             "uid": stray.uid(),
         }});
         match api.patch(&stray.key().name, &PatchParams::default(), &Patch::Strategic(patch)).await {
-            // Gone, or another object of that name, or without owners: nothing to let go.
+            // It is gone, replaced or already ownerless, so there is nothing to release.
             Err(error) if error.is_not_found() || error.is_invalid() || error.is_conflict() => {}
             other => drop(other?),
         }

@@ -14,7 +14,7 @@ pub(crate) fn of_node<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeConditio
     node.status.as_ref()?.conditions.as_ref()?.iter().find(|c| c.type_ == kind)
 }
 
-/// A count that is not there when it is zero.
+/// A count that is omitted when zero.
 pub(crate) fn count(count: i32) -> Option<i32> {
     Some(count).filter(|c| *c != 0)
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use trireme_machinery::names::safe_encode;
 
-/// FNV-1a of the value's JSON (whose maps are ordered) and of how often its name was taken, in the alphabet of names.
+/// FNV-1a of the value's JSON, whose maps are sorted, and of its collision count, in the alphabet of generated names.
 pub(crate) fn short(value: &Value, collisions: Option<i32>) -> String {
     let mut hash: u32 = 0x811c_9dc5;
     let mut add = |byte: u8| hash = (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
@@ -12,7 +12,7 @@ pub(crate) fn short(value: &Value, collisions: Option<i32>) -> String {
     safe_encode(&hash.to_string())
 }
 
-/// The value without what is empty or null: two templates that differ only there are the same.
+/// The value without empty and null fields, which do not distinguish templates.
 pub(crate) fn without_empty(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
@@ -28,8 +28,8 @@ fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Array(items) => items.is_empty(),
-        // An empty struct like emptyDir says something; an empty map of labels does not, but both sides have it alike
-        // after decoding, so only what is absent is left out.
+        // An empty struct such as emptyDir is significant. An empty label map is not, but decoding makes both sides
+        // agree on it, so only absent values are dropped.
         Value::Object(_) | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
     }
 }

@@ -1,4 +1,4 @@
-//! The history of a template as ControllerRevisions. Pure.
+//! Plans a template's history of ControllerRevisions. No I/O.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,30 +15,30 @@ use super::{hash, owner};
 /// The label of revisions and pods.
 pub(crate) const HASH: &str = "controller-revision-hash";
 
-/// The revision of the present template, and what has to be done for it to be the newest.
+/// The revision of the current template, and the write that makes it the newest.
 #[derive(Debug)]
 pub(crate) struct Current {
-    /// It; without a resourceVersion it is to be created.
+    /// The revision. Without a resourceVersion it must be created.
     pub(crate) revision: ControllerRevision,
-    /// It exists with a lower number and is to be updated.
+    /// It exists with a lower number, and must be updated.
     pub(crate) renumbered: bool,
     /// The others, oldest first.
     pub(crate) old: Vec<Arc<ControllerRevision>>,
 }
 
 impl Current {
-    /// What the pods of this revision are labelled with.
+    /// The hash label of this revision's Pods.
     pub(crate) fn hash(&self) -> &str {
         hash_of(&self.revision.metadata)
     }
 }
 
-/// The revision that an object is of.
+/// The revision hash of an object.
 pub(crate) fn hash_of(meta: &ObjectMeta) -> &str {
     meta.labels.as_ref().and_then(|l| l.get(HASH)).map_or("", String::as_str)
 }
 
-/// The template as a revision keeps it: a patch that puts it back.
+/// The template as a revision stores it: a patch that restores it.
 pub(crate) fn data(template: &PodTemplateSpec) -> Value {
     let mut template = serde_json::to_value(template).unwrap_or_default();
     if let Some(fields) = template.as_object_mut() {
@@ -51,7 +51,7 @@ fn number(revision: &ControllerRevision) -> i64 {
     revision.revision.unwrap_or(0)
 }
 
-/// Finds the revision of the present template among the owner's, or makes it.
+/// Finds the owner's revision of the current template, or builds it.
 pub(crate) fn current<O: Known>(
     owner: &O,
     template: &PodTemplateSpec,
@@ -64,7 +64,7 @@ pub(crate) fn current<O: Known>(
     old.sort_by_key(|r| (number(r), r.key()));
     equal.sort_by_key(|r| (number(r), r.key()));
     let next = old.last().map_or(0, |r| number(r)) + 1;
-    // Of several that are equal the newest is it; the others are history.
+    // Of several equal revisions, the newest is current.
     if let Some(found) = equal.pop() {
         old.extend(equal);
         old.sort_by_key(|r| (number(r), r.key()));
@@ -94,7 +94,7 @@ pub(crate) fn current<O: Known>(
     Current { revision, renumbered: false, old }
 }
 
-/// The old revisions that are beyond the limit and of which no pod is.
+/// The old revisions beyond the limit that no Pod uses.
 pub(crate) fn superfluous(
     old: &[Arc<ControllerRevision>],
     limit: Option<i32>,

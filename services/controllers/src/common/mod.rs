@@ -1,4 +1,4 @@
-//! What several controllers need: ownership, pods, selectors, names, hashes.
+//! Helpers that several controllers share.
 
 pub(crate) mod adopt;
 pub(crate) mod amounts;

@@ -1,9 +1,9 @@
-//! Names that workers choose for what they create.
+//! Generates the names of created objects.
 
 pub(crate) use trireme_machinery::names::generate;
 use trireme_machinery::names::is_dns1123_subdomain;
 
-/// `<parent>-`, or the parent's name alone where a dash makes no valid name.
+/// `<parent>-`, or only the parent's name if the dash would make it invalid.
 pub(crate) fn prefix(parent: &str) -> String {
     let prefix = format!("{parent}-");
     // What follows the prefix is a letter or digit.

@@ -1,4 +1,4 @@
-//! Who controls what: which of the objects that match a selector belong to an owner, which it takes and which it lets go.
+//! Sorts objects into those that an owner controls, should adopt, and should release.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ pub(crate) fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
     meta.owner_references.as_ref()?.iter().find(|r| r.controller == Some(true))
 }
 
-/// The object is controlled by the owner of this uid.
+/// Whether the owner with this UID controls the object.
 pub(crate) fn is_controlled_by(meta: &ObjectMeta, uid: &str) -> bool {
     controller_of(meta).is_some_and(|r| r.uid == uid)
 }
@@ -24,7 +24,7 @@ pub(crate) fn controller_key<O: Known>(object: &impl Object) -> Option<ObjectKey
     is_meant.then(|| ObjectKey::new(object.key().namespace, reference.name.clone()))
 }
 
-/// Whom a change of an object concerns: its controller, or of an orphan those that would take it.
+/// The keys that an object's change affects: its controller's, or for an orphan those of the owners that select it.
 pub(crate) fn concerned<O: Known>(
     object: &impl Object,
     owners: &Store<O>,
@@ -37,7 +37,7 @@ pub(crate) fn concerned<O: Known>(
     owners.in_namespace(&object.key().namespace).iter().filter(|o| takes(o)).map(|o| o.key()).collect()
 }
 
-/// The reference by which an owner controls what it made.
+/// A controller reference to this owner.
 pub(crate) fn reference_to<K: Known>(owner: &K) -> OwnerReference {
     let resource = K::resource();
     OwnerReference {
@@ -50,14 +50,14 @@ pub(crate) fn reference_to<K: Known>(owner: &K) -> OwnerReference {
     }
 }
 
-/// Objects as their owner sees them.
+/// Objects, sorted by their relation to an owner.
 #[derive(Debug)]
 pub(crate) struct Sorted<K> {
-    /// Its own.
+    /// The matching objects that it controls.
     pub(crate) mine: Vec<Arc<K>>,
-    /// Orphans that match: to be adopted.
+    /// The matching orphans.
     pub(crate) adopt: Vec<Arc<K>>,
-    /// Its own that do not match any more: to be let go.
+    /// The objects that it controls and that no longer match.
     pub(crate) release: Vec<Arc<K>>,
 }
 

@@ -1,12 +1,11 @@
-//! Whether a node has what a pod asks of it: its node selector and its required node affinity. What
-//! a term means is a rule that all components share.
+//! Matches a Pod's node selector and required node affinity against a node.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PodSpec};
 use trireme_client::placement::node_term;
 
-/// The node has the labels, and one of the terms is true of it.
+/// Whether the node matches the node selector and one of the required terms.
 pub(crate) fn fits(spec: &PodSpec, node: &Node) -> bool {
     let label = |key: &str| node.metadata.labels.as_ref().and_then(|l| l.get(key)).map(String::as_str);
     let selected = spec.node_selector.iter().flatten().all(|(key, value)| label(key) == Some(value));
@@ -48,7 +47,7 @@ mod tests {
         assert!(fits(term(json!([{"matchExpressions": [{"key": "cpus", "operator": "Gt", "values": ["4"]}]}]))));
         assert!(!fits(term(json!([{"matchExpressions": [{"key": "disk", "operator": "NotIn", "values": ["ssd"]}]}]))));
         assert!(!fits(term(json!([{}]))));
-        // The scheduler cannot read it either.
+        // The scheduler cannot parse it either.
         assert!(!fits(term(json!([{"matchExpressions": [{"key": "gpu", "operator": "NotIn"}]}]))));
         assert!(fits(term(json!([{}, {"matchExpressions": [{"key": "gpu", "operator": "DoesNotExist"}]}]))));
     }

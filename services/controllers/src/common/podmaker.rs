@@ -1,4 +1,4 @@
-//! Making and deleting the pods of an owner, with the events people know.
+//! Creates and deletes an owner's Pods, with upstream's events.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use trireme_client::{Client, DeleteParams, Error, EventRecorder, EventType, Know
 use super::{effects, names, owner};
 use crate::slim::Pod;
 
-/// Makes and deletes pods for owners of any kind.
+/// Creates and deletes Pods for owners of any kind.
 #[derive(Debug, Clone)]
 pub(crate) struct PodMaker {
     pub(crate) client: Client,
     pub(crate) events: EventRecorder,
 }
 
-/// The pod that a template describes, with a name that is chosen here once.
+/// Builds a Pod from a template. Its name is generated here, once.
 pub(crate) fn from_template<O: Known>(template: &PodTemplateSpec, owner: &O) -> v1::Pod {
     let meta = template.metadata.clone().unwrap_or_default();
     let base = names::prefix(owner.meta().name.as_deref().unwrap_or_default());
@@ -37,14 +37,14 @@ pub(crate) fn from_template<O: Known>(template: &PodTemplateSpec, owner: &O) -> 
     }
 }
 
-/// How many to make at a time, until there are `count` or they are no longer wanted.
+/// The batch sizes, until `count` is reached or the Pods are no longer wanted.
 fn batches(count: usize, is_wanted: impl Fn() -> bool) -> impl Iterator<Item = usize> {
     effects::slow_start(count).take_while(move |_| is_wanted())
 }
 
 impl PodMaker {
-    /// Makes so many pods: one, then twice as many each time as long as all succeed, so that a refusal (a quota) is met
-    /// once and not a hundred times. It ends early when they are no longer wanted: an owner can be gone within moments.
+    /// Creates Pods in batches that double while all succeed, so that a rejection, such as by a quota, occurs once and
+    /// not a hundred times. It stops early if they are no longer wanted.
     pub(crate) async fn create<O: Known>(
         &self,
         owner: &O,
@@ -61,7 +61,7 @@ impl PodMaker {
         Ok(())
     }
 
-    /// Makes one pod.
+    /// Creates one Pod.
     pub(crate) async fn create_one<O: Known>(&self, owner: &O, pod: &v1::Pod) -> Result<(), Error> {
         let namespace = owner.meta().namespace.clone().unwrap_or_default();
         match self.client.namespaced(namespace).create_certainly(pod).await {
@@ -70,7 +70,7 @@ impl PodMaker {
                 self.events.event(owner, EventType::Normal, "SuccessfulCreate", format!("Created pod: {name}"));
                 Ok(())
             }
-            // Nothing can be made here any more, and that is as it should be.
+            // Creates are expected to fail in a terminating namespace.
             Err(error) if error.is_namespace_terminating() => Ok(()),
             Err(error) => {
                 self.events.event(owner, EventType::Warning, "FailedCreate", format!("Error creating: {error}"));
@@ -79,7 +79,7 @@ impl PodMaker {
         }
     }
 
-    /// Deletes pods, all at once.
+    /// Deletes Pods concurrently.
     pub(crate) async fn delete<O: Known>(&self, owner: &O, pods: &[Arc<Pod>]) -> Result<(), Error> {
         let results = join_all(pods.iter().map(|pod| self.delete_one(owner, pod))).await;
         results.into_iter().collect::<Result<Vec<()>, _>>().map(drop)

@@ -1,4 +1,4 @@
-//! What controllers ask about pods.
+//! Predicates on Pods.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ pub(crate) fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default()
 }
 
-/// The pod has ended for good.
+/// Whether the Pod has succeeded or failed.
 pub(crate) fn is_finished(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
 
-/// The pod counts: it has not ended and nobody deletes it.
+/// Whether the Pod is neither finished nor being deleted.
 pub(crate) fn is_active(pod: &Pod) -> bool {
     !is_finished(pod) && !pod.is_deleting()
 }
 
-/// The pod is being deleted and has not ended.
+/// Whether the Pod is being deleted and has not finished.
 pub(crate) fn is_terminating(pod: &Pod) -> bool {
     !is_finished(pod) && pod.is_deleting()
 }
@@ -31,9 +31,9 @@ pub(crate) fn is_terminating(pod: &Pod) -> bool {
 /// A claim that a volume of a pod names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Claimed {
-    /// Where it is.
+    /// Its namespace and name.
     pub(crate) key: ObjectKey,
-    /// It is made for this pod alone, which controls it.
+    /// Whether it belongs to an ephemeral volume, and so is controlled by the Pod.
     pub(crate) ephemeral: bool,
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
     ready.last_transition_time.as_ref().map(|t| t.0)
 }
 
-/// The pod has been ready for so many seconds.
+/// Whether the Pod has been ready for `min_ready_seconds`.
 pub(crate) fn is_available(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> bool {
     if !is_ready(pod) {
         return false;

@@ -1,4 +1,4 @@
-//! Which pods go first when there are too many.
+//! The order in which excess Pods are deleted.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::HashMap;
@@ -12,8 +12,8 @@ use crate::slim::{ContainerStatus, List, Pod};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// The pods in the order in which they go. `related` are the pods of all sets of the same owner: where many of them
-/// share a node, those go first.
+/// Sorts Pods in deletion order. `related` are the Pods of all sets with the same owner; Pods that share a node with
+/// many of those go first.
 pub(crate) fn order(mut candidates: Vec<Arc<Pod>>, related: &[Arc<Pod>], now: Timestamp) -> Vec<Arc<Pod>> {
     let mut on_node: HashMap<String, usize> = HashMap::new();
     for pod in related.iter().filter(|p| pods::is_active(p)) {
@@ -29,7 +29,7 @@ fn node(pod: &Pod) -> &str {
 
 fn compare(a: &Pod, b: &Pod, on_node: &HashMap<String, usize>, now: Timestamp) -> Ordering {
     let colocated = |pod: &Pod| Reverse(on_node.get(node(pod)).copied().unwrap_or(0));
-    // Not assigned, not started, not ready; cheap; crowded.
+    // Unscheduled, not started, not ready, low deletion cost, on a crowded node.
     (!node(a).is_empty())
         .cmp(&!node(b).is_empty())
         .then_with(|| started(a).cmp(&started(b)))
@@ -48,7 +48,7 @@ fn compare(a: &Pod, b: &Pod, on_node: &HashMap<String, usize>, now: Timestamp) -
         })
 }
 
-/// Ages count by powers of two; within one the uid decides, so that it is not always the youngest.
+/// Ages are compared by powers of two, and ties by UID, so that the youngest is not always deleted.
 fn by_age(a: &Pod, b: &Pod, x: Timestamp, y: Timestamp, now: Timestamp) -> Ordering {
     let rank = |at: Timestamp| {
         let age = now.as_nanosecond() - at.as_nanosecond();
@@ -70,7 +70,7 @@ fn cost(pod: &Pod) -> i32 {
     annotation.and_then(|c| c.parse().ok()).unwrap_or(0)
 }
 
-/// Restarts of the containers, and after them of the side cars.
+/// The restart counts of the containers and of the sidecars.
 fn restarts(pod: &Pod) -> (i32, i32) {
     let Some(status) = &pod.status else { return (0, 0) };
     let most = |statuses: &List<ContainerStatus>| statuses.iter().flatten().map(|s| s.restart_count).max().unwrap_or(0);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use trireme_machinery::labels::Selector;
 
-/// The selector of a typed object; one that cannot be read matches nothing.
+/// Converts a typed selector. An invalid one matches nothing.
 pub(crate) fn of(selector: &LabelSelector) -> Selector {
     serde_json::to_value(selector)
         .ok()

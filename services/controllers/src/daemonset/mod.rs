@@ -24,7 +24,7 @@ use crate::slim::Pod;
 use plan::{Observed, Plan};
 
 const NAME: &str = "daemonset";
-/// At most so many pods are made or deleted in a round.
+/// The most Pods that one reconciliation creates or deletes.
 const BURST: usize = 250;
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_WAIT: Duration = Duration::from_secs(15 * 60);
@@ -36,11 +36,11 @@ struct DaemonSets {
     nodes: Store<Node>,
     revisions: Store<ControllerRevision>,
     clock: Clock,
-    /// (set, node) → how often its pod failed and when a new one may follow.
+    /// For each set and node: how often its Pod has failed, and when the next may be created.
     failures: Mutex<HashMap<(String, String), (u32, Instant)>>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (sets, pods, nodes, revisions) = (cluster.daemon_sets(), cluster.pods(), cluster.nodes(), cluster.revisions());
     let (of_pod, of_node) = (sets.store(), sets.store());
@@ -65,7 +65,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// Two states of a node ask the same of pods.
+/// Whether two versions of a node are equivalent for placing Pods.
 fn same_for_pods(old: &Node, new: &Node) -> bool {
     let taints = |node: &Node| -> Vec<(String, String, Option<String>)> {
         let taints = node.spec.as_ref().and_then(|s| s.taints.as_ref());
@@ -119,7 +119,7 @@ impl Reconciler for DaemonSets {
 }
 
 impl DaemonSets {
-    /// The revision of the present template exists and is the newest.
+    /// Ensures that the current template's revision exists and is the newest.
     async fn keep(&self, set: &DaemonSet, current: &Current) -> Result<(), ReconcileError> {
         let collided = || {
             let mut set = set.clone();

@@ -1,4 +1,4 @@
-//! Which nodes get a pod and which pods go. Pure.
+//! Decides which nodes get a Pod and which Pods are deleted. No I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::common::taint::{NO_EXECUTE, NO_SCHEDULE, tolerated};
 use crate::common::{amounts, placement, pods};
 use crate::slim::Pod;
 
-/// The label that older versions of pods were known by.
+/// The legacy label with a Pod's template generation.
 const GENERATION: &str = "pod-template-generation";
 const GENERATION_ANNOTATION: &str = "deprecated.daemonset.template.generation";
-/// What every pod of a DaemonSet tolerates: it is there for the node's own sake.
+/// The taints that every DaemonSet Pod tolerates.
 const TOLERATED: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", NO_EXECUTE),
     ("node.kubernetes.io/unreachable", NO_EXECUTE),
@@ -31,26 +31,26 @@ const TOLERATED: [(&str, &str); 6] = [
 ];
 const NETWORK_UNAVAILABLE: &str = "node.kubernetes.io/network-unavailable";
 
-/// What a round looks at.
+/// The planner's input.
 pub(super) struct Observed<'a> {
     pub(super) set: &'a DaemonSet,
     pub(super) nodes: &'a [Arc<Node>],
     /// The set's own pods.
     pub(super) pods: &'a [Arc<Pod>],
-    /// What pods of the present template are labelled with.
+    /// The hash label of the current template.
     pub(super) hash: &'a str,
     pub(super) now: Timestamp,
-    /// Nodes whose last pod failed a moment ago.
+    /// Whether a node is backing off after its Pod failed.
     pub(super) backing_off: &'a (dyn Fn(&str) -> bool + Sync),
 }
 
-/// What is to be done.
+/// The writes to make.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     /// Names of nodes.
     pub(super) create: Vec<String>,
     pub(super) delete: Vec<Arc<Pod>>,
-    /// Pods that ended, with their node: they are among those to delete, and people are told.
+    /// The terminated Pods among those to delete, with their nodes. Each gets an event.
     pub(super) ended: Vec<(Arc<Pod>, String)>,
 }
 
@@ -81,7 +81,7 @@ fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
     all
 }
 
-/// Whether a pod should be made on the node, and whether one that runs there may go on.
+/// Whether a Pod should be created on the node, and whether an existing one may keep running.
 fn wanted(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> (bool, bool) {
     let named = spec.node_name.as_deref().filter(|n| !n.is_empty());
     if named.is_some_and(|n| Some(n) != node.metadata.name.as_deref()) || !placement::fits(spec, node) {
@@ -92,7 +92,7 @@ fn wanted(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> (bool, boo
     (!refused(NO_SCHEDULE) && !refused(NO_EXECUTE), !refused(NO_EXECUTE))
 }
 
-/// The node a pod is on or is meant for.
+/// The node that a Pod is bound to or targets.
 fn target(pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     if let Some(node) = spec.node_name.clone().filter(|n| !n.is_empty()) {
@@ -106,7 +106,7 @@ fn target(pod: &Pod) -> Option<String> {
 
 type ByNode = BTreeMap<String, Vec<Arc<Pod>>>;
 
-/// The pods of each node, those that were placed before those that were not, oldest first.
+/// The Pods of each node: scheduled ones first, and then by age.
 fn by_node(all: &[Arc<Pod>]) -> ByNode {
     let mut nodes: ByNode = BTreeMap::new();
     for pod in all.iter().filter(|p| !(pods::is_finished(p) && p.is_deleting())) {
@@ -135,7 +135,7 @@ fn share(value: Option<&IntOrString>, total: usize) -> usize {
     amounts::length(amounts::scaled(value, i32::try_from(total).unwrap_or(i32::MAX), true))
 }
 
-/// (surge, unavailable) of a rolling update over so many nodes.
+/// `maxSurge` and `maxUnavailable` for this many nodes.
 fn fences(set: &DaemonSet, nodes: usize) -> (usize, usize) {
     let rolling = set.spec.update_strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
     let surge = share(rolling.and_then(|r| r.max_surge.as_ref()), nodes);
@@ -148,7 +148,7 @@ fn is_rolling(set: &DaemonSet) -> bool {
     strategy.is_none_or(|s| s == "RollingUpdate")
 }
 
-/// Plans a round: first the right pods on the right nodes, then, if nothing is left of that, the update.
+/// Plans a reconciliation: first one Pod on each eligible node and then, once that holds, the update.
 pub(super) fn plan(observed: &Observed<'_>) -> Plan {
     if observed.set.is_deleting() {
         return Plan::default();
@@ -195,13 +195,13 @@ fn place(observed: &Observed<'_>) -> Plan {
             plan.delete.extend(running.into_iter().skip(1));
         }
     }
-    // Pods meant for nodes that are gone will never be placed.
+    // Pods that target deleted nodes will never be scheduled.
     let unplaced = |p: &Arc<Pod>| p.spec.as_ref().is_some_and(|s| s.node_name.is_none()) && !p.is_deleting();
     plan.delete.extend(nodes.into_values().flatten().filter(unplaced));
     plan
 }
 
-/// While surging a node may have an old and a new pod: the old one goes when the new one is available.
+/// During a surge a node may have an old and a new Pod. The old one is deleted when the new one is available.
 fn place_surging(observed: &Observed<'_>, plan: &mut Plan, running: Vec<Arc<Pod>>, make: bool, node: String) {
     if running.is_empty() && make {
         plan.create.push(node);
@@ -272,7 +272,7 @@ fn update(observed: &Observed<'_>, plan: &mut Plan) {
     }
 }
 
-/// The pod of a node.
+/// The Pod template for a node.
 pub(super) fn template_for(set: &DaemonSet, hash: &str, node: &str) -> PodTemplateSpec {
     let mut template = set.spec.template.clone();
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
@@ -287,7 +287,7 @@ pub(super) fn template_for(set: &DaemonSet, hash: &str, node: &str) -> PodTempla
         operator: "In".to_owned(),
         values: Some(vec![node.to_owned()]),
     };
-    // What the template asks of nodes was looked at already; the rest of its affinity stays.
+    // The template's node affinity has been evaluated already. The rest of its affinity stays.
     let affinity: &mut Affinity = spec.affinity.get_or_insert_default();
     affinity.node_affinity.get_or_insert_default().required_during_scheduling_ignored_during_execution =
         Some(NodeSelector {
@@ -296,7 +296,7 @@ pub(super) fn template_for(set: &DaemonSet, hash: &str, node: &str) -> PodTempla
     template
 }
 
-/// The status that the set should have; `None`: it has it.
+/// The set's new status, or `None` if it is unchanged.
 pub(super) fn status(observed: &Observed<'_>) -> Option<DaemonSetStatus> {
     let set = observed.set;
     let spec = spec(set);
@@ -398,7 +398,7 @@ mod tests {
             node("d", "ssd", json!([{"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}])),
         ];
         assert_eq!(run(&rolling(), &nodes, &[]), (names(&["a", "d"]), vec![]));
-        // One that runs on a node that got a taint goes on; one on a node that does not fit any more goes.
+        // A Pod stays on a node that became tainted, and leaves one that no longer matches.
         let pods = [pod("on-b", "b", "new", "Running"), pod("on-c", "c", "new", "Running")];
         assert_eq!(run(&rolling(), &nodes, &pods), (names(&["a", "d"]), names(&["on-b"])));
     }

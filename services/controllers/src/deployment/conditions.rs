@@ -36,8 +36,8 @@ fn condition(kind: &str, status: &str, reason: &str, message: String, now: Times
     }
 }
 
-/// Sets a condition unless it is there with the same status and reason; the time of its last change is kept where the
-/// status is the same.
+/// Sets a condition, unless it exists with the same status and reason. Its transition time changes only with its
+/// status.
 fn set(status: &mut DeploymentStatus, mut condition: DeploymentCondition) {
     let kind = condition.type_.clone().unwrap_or_default();
     if let Some(old) = find(status, &kind) {
@@ -58,7 +58,7 @@ fn remove(status: &mut DeploymentStatus, kind: &str) {
     }
 }
 
-/// Says in the condition that the Deployment was paused or goes on, so that its deadline starts anew.
+/// Records a pause or a resume in the condition, which restarts the deadline.
 pub(super) fn note_pause(deployment: &mut Deployment, now: Timestamp) {
     if deadline(deployment).is_none() {
         return;
@@ -77,7 +77,7 @@ pub(super) fn note_pause(deployment: &mut Deployment, now: Timestamp) {
     }
 }
 
-/// Says that the new set is being made.
+/// Records the creation of the new set.
 pub(super) fn note_created(deployment: &mut Deployment, set_name: &str, now: Timestamp) {
     if deadline(deployment).is_some() {
         let text = format!("Created new replica set {set_name:?}");
@@ -88,7 +88,7 @@ pub(super) fn note_created(deployment: &mut Deployment, set_name: &str, now: Tim
     }
 }
 
-/// Says that the new set was there already, if nothing was said yet.
+/// Records that the new set already existed, unless there is a condition.
 pub(super) fn note_found(deployment: &mut Deployment, set_name: &str, now: Timestamp) {
     let status = deployment.status.get_or_insert_default();
     if find(status, PROGRESSING).is_none() && deadline(deployment).is_some() {
@@ -97,7 +97,7 @@ pub(super) fn note_found(deployment: &mut Deployment, set_name: &str, now: Times
     }
 }
 
-/// Says that the new set was refused; false: it was said before.
+/// Records that creating the new set failed. Returns false if that was recorded before.
 pub(super) fn create_failed(deployment: &mut Deployment, text: &str, now: Timestamp) -> bool {
     if deadline(deployment).is_none() {
         return false;
@@ -124,7 +124,7 @@ fn ready(set: &ReplicaSet) -> i32 {
     set.status.as_ref().and_then(|s| s.ready_replicas).unwrap_or(0)
 }
 
-/// The sum over all sets; unknown as long as one that was looked at does not say.
+/// The terminating Pods of all sets. It is unknown while an observed set does not report them.
 fn terminating<'a>(sets: impl IntoIterator<Item = &'a ReplicaSet>) -> Option<i32> {
     let mut total = 0;
     for set in sets {
@@ -169,7 +169,7 @@ pub(super) fn counted(
     status
 }
 
-/// The rollout is done by this status.
+/// Whether this status shows a complete rollout.
 pub(super) fn complete(deployment: &Deployment, status: &DeploymentStatus) -> bool {
     let wanted = wanted(deployment);
     let is = |count: Option<i32>| count.unwrap_or(0) == wanted;
@@ -188,7 +188,7 @@ fn progressed(old: &DeploymentStatus, new: &DeploymentStatus) -> bool {
         || n(new.available_replicas) > n(old.available_replicas)
 }
 
-/// The whole status in a rollout: counts, Available, Progressing against the deadline, ReplicaFailure of the sets.
+/// The full status during a rollout: the counts, and the Available, Progressing and ReplicaFailure conditions.
 pub(super) fn of_rollout(
     deployment: &Deployment,
     all: &[&ReplicaSet],
@@ -219,7 +219,7 @@ pub(super) fn of_rollout(
                 if let Some(current) = current.filter(|c| c.status.as_deref() == Some("True")) {
                     next.last_transition_time = current.last_transition_time;
                 }
-                // Also with the same reason: the deadline counts from here.
+                // Even with the same reason, since the deadline restarts now.
                 remove(&mut status, PROGRESSING);
                 set(&mut status, next);
             } else if timed_out(&status, seconds, now) {
@@ -262,7 +262,7 @@ fn due(condition: &DeploymentCondition, seconds: i64) -> Option<Timestamp> {
     condition.last_update_time.as_ref()?.0.checked_add(SignedDuration::from_secs(seconds)).ok()
 }
 
-/// When to look whether the deadline has passed.
+/// When to check the progress deadline.
 pub(super) fn next_look(deployment: &Deployment, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
     let seconds = deadline(deployment)?;
     let condition = find(status, PROGRESSING)?;

@@ -1,7 +1,7 @@
 //! Deployments: rollouts over ReplicaSets.
 //!
-//! A round looks at the Deployment, its ReplicaSets and whether old pods still run, and plans everything that can be done
-//! at this moment ([`plan`]); what follows from it wakes the key again.
+//! A reconciliation reads the Deployment, its ReplicaSets and whether old Pods are still running, and plans every step that
+//! is possible now ([`plan`]). The resulting changes trigger the next one.
 
 mod conditions;
 mod plan;
@@ -38,7 +38,7 @@ struct Deployments {
     clock: Clock,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (deployments, sets, pods) = (cluster.deployments(), cluster.replica_sets(), cluster.pods());
     let all = deployments.store();
@@ -47,7 +47,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         .controller(NAME)
         .watch(&deployments, |deployment| vec![deployment.key()])
         .watch(&sets, move |set| owner::concerned(set, &all, |deployment| selector::of(&deployment.spec.selector)))
-        // Only Recreate looks at pods, and only at their end.
+        // Only the Recreate strategy depends on Pods, and only on their termination.
         .watch_changes(&pods, move |change| match change {
             trireme_client::Change::Added(_) => Vec::new(),
             trireme_client::Change::Updated { old, new } if pods::is_finished(old) == pods::is_finished(new) => {
@@ -137,7 +137,7 @@ impl Deployments {
                 // The informer has not seen it yet.
                 return Err(error.into());
             }
-            // Another template has this name: the next round chooses another.
+            // Another template has this name, so the next reconciliation chooses another.
             let mut updated = deployment.clone();
             let collisions = &mut updated.status.get_or_insert_default().collision_count;
             *collisions = Some(collisions.unwrap_or(0) + 1);

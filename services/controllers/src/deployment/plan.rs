@@ -1,4 +1,4 @@
-//! A round of a Deployment. Pure: from what was observed to what is written.
+//! Plans one reconciliation of a Deployment. No I/O.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use super::scale::{is_rolling, max_surge, new_size, proportional, wanted};
 use super::sets::{self, size};
 use super::{conditions, rollout};
 
-/// What a round looks at.
+/// The planner's input.
 #[derive(Debug)]
 pub(super) struct Observed<'a> {
     pub(super) deployment: &'a Deployment,
     /// Its ReplicaSets.
     pub(super) sets: &'a [Arc<ReplicaSet>],
-    /// Uids of the sets of which pods have not ended.
+    /// The UIDs of the sets that have running Pods.
     pub(super) running: BTreeSet<String>,
     /// In whole seconds.
     pub(super) now: Timestamp,
 }
 
-/// One write to a ReplicaSet, and what people are told when it succeeded.
+/// A write to a ReplicaSet, and the event for its success.
 #[derive(Debug, Clone)]
 pub(super) enum Write {
     Create { set: Box<ReplicaSet>, event: Option<String> },
@@ -32,22 +32,22 @@ pub(super) enum Write {
     Delete(Box<ReplicaSet>),
 }
 
-/// What is to be done.
+/// The writes to make.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) writes: Vec<Write>,
     /// The Deployment with its new status (and revision annotation), if that changes.
     pub(super) status: Option<Box<Deployment>>,
-    /// When to look again although nothing happens.
+    /// When to reconcile again without a change.
     pub(super) again: Option<Duration>,
 }
 
-/// The sets in the course of a round.
+/// The sets during planning.
 pub(super) struct Round<'a> {
     pub(super) observed: &'a Observed<'a>,
     pub(super) deployment: Deployment,
     pub(super) sets: Vec<Working>,
-    /// Index of the set of the present template.
+    /// The index of the current template's set.
     pub(super) new: Option<usize>,
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Working {
     delete: bool,
 }
 
-/// Plans a round.
+/// Plans a reconciliation.
 pub(super) fn plan(observed: &Observed<'_>) -> Plan {
     let mut round = Round::new(observed);
     if round.deployment.is_deleting() {
@@ -99,7 +99,7 @@ impl<'a> Round<'a> {
         self.observed.now
     }
 
-    /// Finds the set of the present template and keeps its annotations; makes it if it is not there and may be made.
+    /// Finds the current template's set and updates its annotations. If it is missing and `create` is set, builds it.
     pub(super) fn find_new(&mut self, create: bool) {
         let new = self.sets.iter().position(|s| sets::same_template(&s.now, &self.deployment));
         let oldest = self.sets.iter().enumerate().filter(|(at, _)| Some(*at) != new).map(|(_, s)| &s.now);
@@ -153,12 +153,12 @@ impl<'a> Round<'a> {
         (0..self.sets.len()).filter(|at| Some(*at) != self.new).collect()
     }
 
-    /// Indexes of the other sets that are to have pods, oldest first.
+    /// The indexes of the other sets that have replicas, oldest first.
     pub(super) fn active_old(&self) -> Vec<usize> {
         self.old().into_iter().filter(|at| size(&self.sets[*at].now) > 0).collect()
     }
 
-    /// How many pods all sets are to have.
+    /// The desired replicas of all sets.
     pub(super) fn total(&self) -> i32 {
         self.sets.iter().map(|s| size(&s.now)).sum()
     }
@@ -167,7 +167,7 @@ impl<'a> Round<'a> {
         self.sets.iter().map(|s| &s.now).collect()
     }
 
-    /// Gives a set a size; true: it had another.
+    /// Sets a set's replicas. Returns whether they changed.
     pub(super) fn resize(&mut self, at: usize, replicas: i32, always_annotate: bool) -> bool {
         let before = size(&self.sets[at].now);
         if before == replicas && !always_annotate {
@@ -180,7 +180,7 @@ impl<'a> Round<'a> {
             return false;
         }
         working.now.spec.replicas = Some(replicas);
-        // Two steps in one round are told as one.
+        // Two steps in one reconciliation yield one event.
         let from = working.before.as_ref().map_or(0, |b| size(b));
         let name = working.now.metadata.name.as_deref().unwrap_or_default();
         let direction = if from < replicas { "up" } else { "down" };
@@ -189,14 +189,14 @@ impl<'a> Round<'a> {
         true
     }
 
-    /// The Deployment was scaled since its sets were: they remember another size.
+    /// Whether the Deployment has been scaled since its sets' annotations were written.
     fn was_scaled(&self) -> bool {
         let wanted = wanted(&self.deployment);
         let active = self.sets.iter().map(|s| &s.now).filter(|s| size(s) > 0);
         active.filter_map(|s| sets::remembered(s, sets::DESIRED)).any(|desired| desired != wanted)
     }
 
-    /// Scales without rolling: the only set with pods, or all in proportion.
+    /// Scales without rolling out: the only active set, or all of them proportionally.
     fn scale(&mut self) {
         let wanted = wanted(&self.deployment);
         let active: Vec<usize> = (0..self.sets.len()).filter(|at| size(&self.sets[*at].now) > 0).collect();
@@ -217,7 +217,7 @@ impl<'a> Round<'a> {
                 self.resize(*at, replicas, true);
             }
         } else {
-            // The strategy decides in the next round, when they remember what is wanted.
+            // The strategy continues in the next reconciliation, once their annotations are current.
             for at in active {
                 self.resize(at, size(&self.sets[at].now), true);
             }
@@ -234,7 +234,7 @@ impl<'a> Round<'a> {
         })
     }
 
-    /// Deletes the oldest of the sets without pods beyond the limit of history.
+    /// Deletes the oldest empty sets beyond the history limit.
     pub(super) fn clean_up(&mut self) {
         let Some(limit) = self.deployment.spec.revision_history_limit.filter(|l| *l != i32::MAX) else { return };
         let mut old: Vec<usize> = self.old().into_iter().filter(|at| !self.sets[*at].now.is_deleting()).collect();
@@ -264,7 +264,7 @@ impl<'a> Round<'a> {
         let mut writes = Vec::new();
         for working in self.sets {
             let set = Box::new(working.now);
-            // What grows comes first: if that is refused (a quota), nothing was given up for it.
+            // Scale up first, so that nothing has been scaled down if a quota rejects that.
             match working.before {
                 Some(_) if working.delete => writes.push((3, Write::Delete(set))),
                 None => writes.push((0, Write::Create { set, event: working.event })),
@@ -286,7 +286,7 @@ fn paused(deployment: &Deployment) -> bool {
     deployment.spec.paused.unwrap_or(false)
 }
 
-/// A status without the difference between zero and absent.
+/// A status in which zero and absent are equal.
 fn comparable(status: &DeploymentStatus) -> DeploymentStatus {
     let zero = |count: Option<i32>| Some(count.unwrap_or(0));
     DeploymentStatus {

@@ -1,4 +1,4 @@
-//! The two strategies.
+//! The RollingUpdate and Recreate strategies.
 
 use k8s_openapi::api::apps::v1::DeploymentStatus;
 use trireme_client::Object;
@@ -17,7 +17,7 @@ pub(super) fn rolling(round: &mut Round<'_>) -> DeploymentStatus {
     status(round)
 }
 
-/// Recreate: the old pods end before the new ones are made.
+/// Recreate: the old Pods terminate before the new ones are created.
 pub(super) fn recreate(round: &mut Round<'_>) -> DeploymentStatus {
     let mut scaled = false;
     for at in round.active_old() {
@@ -63,7 +63,7 @@ fn shrink(round: &mut Round<'_>) -> bool {
         return false;
     }
     let min_available = wanted(&round.deployment) - max_unavailable(&round.deployment);
-    // The pods of the new set that are not yet available may not be counted on.
+    // The new set's unavailable Pods do not count towards availability.
     let new_unavailable = size(&round.sets[new].now) - round.serving(new).least;
     let most = round.total() - min_available - new_unavailable;
     if most <= 0 {
@@ -74,7 +74,7 @@ fn shrink(round: &mut Round<'_>) -> bool {
     unhealthy + healthy > 0
 }
 
-/// Old pods that do not serve go first: that costs nothing.
+/// Unavailable old Pods go first, which costs no availability.
 fn drop_unhealthy(round: &mut Round<'_>, old: &[usize], most: i32) -> i32 {
     let mut dropped = 0;
     for at in old {
@@ -89,7 +89,7 @@ fn drop_unhealthy(round: &mut Round<'_>, old: &[usize], most: i32) -> i32 {
     dropped
 }
 
-/// Then as many that serve as there are above the minimum.
+/// Then the available ones above the minimum.
 fn drop_healthy(round: &mut Round<'_>, old: &[usize], min_available: i32) -> i32 {
     let serving: i32 = old.iter().chain(round.new.iter()).map(|at| round.serving(*at).least).sum();
     let most = serving - min_available;

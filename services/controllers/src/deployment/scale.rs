@@ -1,11 +1,11 @@
-//! Arithmetic of rollouts: how many more or fewer pods than wanted there may be, and who gets which share.
+//! Rollout arithmetic: `maxSurge`, `maxUnavailable` and proportional scaling.
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 
 use super::sets::{self, size};
 use crate::common::amounts::scaled;
 
-/// How many pods are wanted.
+/// The desired replicas.
 pub(super) fn wanted(deployment: &Deployment) -> i32 {
     deployment.spec.replicas.unwrap_or(1)
 }
@@ -16,7 +16,7 @@ pub(super) fn is_rolling(deployment: &Deployment) -> bool {
     strategy.is_none_or(|s| s == "RollingUpdate")
 }
 
-/// (surge, unavailable): surge rounds up, unavailable down; both zero would stand still, so one may be unavailable.
+/// `maxSurge`, rounded up, and `maxUnavailable`, rounded down. If both are zero, one Pod may be unavailable.
 fn fences(deployment: &Deployment) -> (i32, i32) {
     let rolling = deployment.spec.strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
     let total = wanted(deployment);
@@ -25,7 +25,7 @@ fn fences(deployment: &Deployment) -> (i32, i32) {
     if surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable) }
 }
 
-/// How many pods more than wanted there may be.
+/// The number of Pods allowed above the desired replicas.
 pub(super) fn max_surge(deployment: &Deployment) -> i32 {
     if is_rolling(deployment) { fences(deployment).0 } else { 0 }
 }
@@ -36,7 +36,7 @@ pub(super) fn max_unavailable(deployment: &Deployment) -> i32 {
     if !is_rolling(deployment) || wanted == 0 { 0 } else { fences(deployment).1.min(wanted) }
 }
 
-/// How big the new set may be now, when all sets together have `total` pods.
+/// The new set's allowed size, when all sets together have `total` Pods.
 pub(super) fn new_size(deployment: &Deployment, current: i32, total: i32) -> i32 {
     if !is_rolling(deployment) {
         return wanted(deployment);
@@ -45,13 +45,13 @@ pub(super) fn new_size(deployment: &Deployment, current: i32, total: i32) -> i32
     if room <= 0 { current } else { current + room.min(wanted(deployment) - current) }
 }
 
-/// The sizes of sets in the middle of a rollout after the Deployment was scaled: each in proportion to what it had.
-/// `active` are the sets with pods; the answer is in their order.
+/// The sizes of the `active` sets, in their order, after the Deployment was scaled during a rollout. Each keeps its
+/// proportion.
 pub(super) fn proportional(deployment: &Deployment, active: &[&ReplicaSet]) -> Vec<i32> {
     let most = if wanted(deployment) > 0 { wanted(deployment) + max_surge(deployment) } else { 0 };
     let to_add = most - active.iter().map(|s| size(s)).sum::<i32>();
     let mut order: Vec<usize> = (0..active.len()).collect();
-    // The biggest first; of equals the newest when adding, the oldest when taking away.
+    // The largest first. Ties go to the newest when scaling up, and to the oldest when scaling down.
     order.sort_by(|a, b| {
         let (a, b) = (active[*a], active[*b]);
         let age = sets::by_age(a, b);

@@ -1,4 +1,4 @@
-//! What a Deployment knows about its ReplicaSets: which is the new one, their revisions and annotations.
+//! A Deployment's ReplicaSets: the new one, their revisions and their annotations.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub(super) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 pub(super) const MAX: &str = "deployment.kubernetes.io/max-replicas";
-/// Annotations of a Deployment that its sets do not get.
+/// The Deployment's annotations that are not copied to its sets.
 const NOT_COPIED: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
@@ -27,7 +27,7 @@ const NOT_COPIED: [&str; 6] = [
 const LONGEST_HISTORY: usize = 2000;
 const LONGEST_NAME: usize = 253;
 
-/// How many pods a set is to have.
+/// A set's desired replicas.
 pub(super) fn size(set: &ReplicaSet) -> i32 {
     set.spec.replicas.unwrap_or(1)
 }
@@ -50,7 +50,7 @@ fn comparable(template: &PodTemplateSpec) -> Value {
     hash::without_empty(serde_json::to_value(&template).unwrap_or_default())
 }
 
-/// The set is of the Deployment's present template.
+/// Whether the set has the Deployment's current template.
 pub(super) fn same_template(set: &ReplicaSet, deployment: &Deployment) -> bool {
     let template = set.spec.template.clone().unwrap_or_default();
     comparable(&template) == comparable(&deployment.spec.template)
@@ -60,7 +60,7 @@ fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
     meta.annotations.as_ref()?.get(name).map(String::as_str)
 }
 
-/// The set's revision: 0 if it has none, nothing if it is no number.
+/// The set's revision: 0 if it has none, and `None` if it is not a number.
 pub(super) fn revision(set: &ReplicaSet) -> Option<i64> {
     match annotation(&set.metadata, REVISION) {
         None => Some(0),
@@ -68,12 +68,12 @@ pub(super) fn revision(set: &ReplicaSet) -> Option<i64> {
     }
 }
 
-/// A count that the set remembers in an annotation.
+/// A count from one of the set's annotations.
 pub(super) fn remembered(set: &ReplicaSet, name: &str) -> Option<i32> {
     annotation(&set.metadata, name)?.parse().ok().filter(|n| *n >= 0)
 }
 
-/// Writes down what the Deployment wants, for the next proportional scaling.
+/// Records the Deployment's replicas in annotations, for the next proportional scaling.
 pub(super) fn remember_size(set: &mut ReplicaSet, desired: i32, most: i32) {
     let annotations = set.metadata.annotations.get_or_insert_default();
     annotations.insert(DESIRED.to_owned(), desired.to_string());
@@ -93,7 +93,7 @@ pub(super) fn annotate(set: &mut ReplicaSet, deployment: &Deployment, new_revisi
         None | Some("") => 0,
         Some(text) => match text.parse::<i64>() {
             Ok(number) => number,
-            // Somebody else's: left as it is.
+            // Another client wrote it, so leave it alone.
             Err(_) => return,
         },
     };
@@ -117,7 +117,7 @@ fn remember_revision(annotations: &mut BTreeMap<String, String>, old: &str) {
     annotations.insert(HISTORY.to_owned(), revisions.join(","));
 }
 
-/// The ReplicaSet of the Deployment's present template, without pods yet.
+/// Builds the ReplicaSet of the Deployment's current template, with zero replicas.
 pub(super) fn make(deployment: &Deployment, new_revision: i64) -> ReplicaSet {
     let spec = &deployment.spec;
     let collisions = deployment.status.as_ref().and_then(|s| s.collision_count);

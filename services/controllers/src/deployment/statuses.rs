@@ -1,5 +1,5 @@
-//! What the statuses of its sets tell a Deployment. They are behind: each set's own controller follows a new size later, and
-//! what it says then was counted before it made or deleted a pod. Of its first pods it says nothing until it has seen them.
+//! Interprets the statuses of ReplicaSets, which lag. A ReplicaSet's controller reacts to a new size later, counts Pods
+//! before it creates or deletes any, and reports nothing about its first Pods until it has seen them.
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use trireme_client::Object;
@@ -9,21 +9,21 @@ use super::plan::Round;
 use super::scale::{max_surge, wanted};
 use super::sets::size;
 
-/// How many pods of a set serve when it has followed its size.
+/// The available Pods of a set once it has reached its size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Serving {
     pub(super) least: i32,
     pub(super) most: i32,
 }
 
-/// What a set's controller knows of it.
+/// How current a set's status is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Word {
-    /// It has seen its present size.
+    /// It reflects the set's current size.
     Current,
-    /// It saw another, or none, and there may be pods.
+    /// It reflects an earlier size or none, and there may be Pods.
     Behind,
-    /// It never said anything, and there are no pods. This may stay so for ever.
+    /// It was never written, and there are no Pods. This may be permanent.
     Nothing,
 }
 
@@ -39,8 +39,8 @@ impl Round<'_> {
         }
     }
 
-    /// How many pods there may be: a set that was made smaller has its pods until its own controller says otherwise. Those
-    /// count where the new set is to grow, or there would be more than the surge allows.
+    /// The number of Pods that may exist. A scaled-down set keeps its Pods until its status says otherwise, and they
+    /// count against the surge.
     pub(super) fn present(&self) -> i32 {
         let most = wanted(&self.deployment) + max_surge(&self.deployment);
         let pods = |(at, working): (usize, &super::plan::Working)| {
@@ -55,8 +55,8 @@ impl Round<'_> {
         self.sets.iter().enumerate().map(pods).sum()
     }
 
-    /// How many pods of a set serve. Never more than it is to have, however many its status still counts; and of a set that
-    /// was scaled since, up and down maybe, only its controller will tell.
+    /// A set's available Pods, capped at its size. For a set that was scaled since its status, perhaps in both
+    /// directions, the number is uncertain.
     pub(super) fn serving(&self, at: usize) -> Serving {
         let set = &self.sets[at].now;
         let counted = available(set).min(size(set));

@@ -1,5 +1,5 @@
-//! Rollouts played out without a cluster: the planner's writes are applied, the sets' pods follow, and the round is
-//! repeated until nothing is left to do. What must come out is what real Kubernetes made of the same situations.
+//! Simulated rollouts: the planner's writes are applied, the Pods follow, and that repeats until nothing changes. The
+//! results must match those recorded from Kubernetes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use trireme_client::Object;
 use super::plan::{Observed, Plan, Write, plan};
 use super::sets::{self, size};
 
-/// A cluster of one Deployment.
+/// A simulated cluster with one Deployment.
 struct World {
     deployment: Deployment,
     sets: Vec<Arc<ReplicaSet>>,
@@ -22,7 +22,7 @@ struct World {
     now: Timestamp,
     events: Vec<String>,
     made: usize,
-    /// The most and fewest pods that were ever there and available.
+    /// The most Pods that ever existed, and the fewest that were ever available.
     most: i32,
     fewest: i32,
 }
@@ -74,7 +74,7 @@ impl World {
         plan(&Observed { deployment: &self.deployment, sets: &self.sets, running, now: self.now })
     }
 
-    /// One round; false: nothing was left to do.
+    /// Reconciles once. Returns false if nothing changed.
     fn round(&mut self) -> bool {
         let plan = self.plan();
         let busy = !plan.writes.is_empty() || plan.status.is_some();
@@ -144,7 +144,7 @@ impl World {
         self.fewest = self.fewest.min(self.sets.iter().map(serving).sum());
     }
 
-    /// Until nothing is left to do.
+    /// Reconciles until nothing changes.
     fn settle(&mut self) {
         for _ in 0..100 {
             let busy = self.round();
@@ -323,14 +323,14 @@ fn scaling_down_in_the_middle_of_a_rollout_leaves_enough() {
 fn an_old_set_that_never_got_a_status_holds_up_nothing() {
     let mut world = World::new(json!({"replicas": 1}));
     world.round();
-    // Nobody works on it, though it changed since it was made.
+    // Its status has not caught up with its generation.
     Arc::make_mut(&mut world.sets[0]).metadata.generation = Some(2);
     world.image("img:2");
     world.round();
     assert_eq!(world.sizes(), [1, 1]);
 }
 
-/// In the middle of a rolling update that gets nowhere.
+/// In the middle of a stuck rolling update.
 fn halfway() -> World {
     let mut world = World::new(json!({}));
     world.broken = "img:bad";
@@ -345,7 +345,7 @@ fn halfway() -> World {
 fn what_sets_remember_of_another_size_stops_no_rollout() {
     let mut orphaned = World::new(json!({}));
     orphaned.settle();
-    // Made by a Deployment of five, and scaled by hand when that was gone.
+    // Created by a Deployment of five, and scaled manually after that was deleted.
     sets::remember_size(Arc::make_mut(&mut orphaned.sets[0]), 5, 7);
     let mut recreated = halfway();
     recreated.change(|d| {

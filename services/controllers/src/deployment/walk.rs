@@ -1,5 +1,5 @@
-//! Rollouts over sets that follow when they like, while people scale and change their minds: no round takes away pods that
-//! are needed, and all of it comes to its end.
+//! Random rollouts with lagging ReplicaSets and concurrent edits. No step may delete needed Pods, and every rollout must
+//! finish.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,12 +62,12 @@ impl World {
         self.sets.iter().map(|set| size(set)).collect()
     }
 
-    /// How many pods serve and go on to do so when every set has followed its size.
+    /// The Pods that are available and will stay so once every set has reached its size.
     fn kept(&self) -> i32 {
         self.sets.iter().map(|set| self.serving(set).min(size(set))).sum()
     }
 
-    /// The same of those that the sets' statuses tell of: that others began to serve nobody can know.
+    /// The same, but only those that the statuses report, which is all that the planner can know.
     fn told(&self) -> i32 {
         self.sets.iter().map(|set| self.serving(set).min(size(set)).min(available(set))).sum()
     }
@@ -76,7 +76,7 @@ impl World {
         i32::try_from(self.pods[set.uid()].iter().filter(|available| **available).count()).unwrap()
     }
 
-    /// The Deployment's controller looks. A Deployment that was scaled is first scaled in proportion, whoever serves.
+    /// Runs the Deployment controller. A scaled Deployment is first scaled proportionally, regardless of availability.
     fn round(&mut self) {
         self.now = self.now.checked_add(SignedDuration::from_secs(1)).unwrap();
         let (before, wanted) = (self.told(), self.wanted());
@@ -119,8 +119,8 @@ impl World {
         }
     }
 
-    /// A set's controller looks: it says what there is, then makes or deletes pods, those that don't serve first. That there
-    /// were none before the first ones it does not say.
+    /// Runs a set's controller: it reports its status, and then creates or deletes Pods, unavailable ones first. It
+    /// reports nothing before its first Pods.
     fn follow(&mut self, at: usize) {
         let set = Arc::make_mut(&mut self.sets[at]);
         let pods = self.pods.get_mut(set.uid()).unwrap();
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    /// Everybody does what is to be done.
+    /// Runs all controllers until nothing changes.
     fn rest(&mut self) {
         for _ in 0..100 {
             self.round();

@@ -22,7 +22,7 @@ struct EndpointsOfServices {
     endpoints: Store<Endpoints>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (services, pods, endpoints) = (cluster.services(), cluster.pods(), cluster.endpoints());
     let (all, known) = (services.store(), services.store());
@@ -40,14 +40,14 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// What has to be looked at because of a change of an Endpoints object. What somebody makes by hand is theirs: its Service
-/// may come later, or never.
+/// The keys that a change of an Endpoints object affects. A manually created one is left alone, since its Service may
+/// come later or never.
 fn concerned(change: &Change<Endpoints>, services: &Store<Service>) -> Vec<ObjectKey> {
     let key = change.object().key();
     let has_service = services.get(&key).is_some();
     let is_concerned = match change {
         Change::Deleted(_) => has_service,
-        // Left behind by a Service that went while nobody looked.
+        // Left by a Service that was deleted while no worker was watching.
         Change::Added(endpoints) => !has_service && plan::is_ours(endpoints),
         Change::Updated { .. } => false,
     };
@@ -61,12 +61,12 @@ impl Reconciler for EndpointsOfServices {
         let existing = self.endpoints.get(key);
         let Some(service) = self.services.get(key) else {
             let leader = existing.as_ref().is_some_and(|e| {
-                // Locks of old clients are Endpoints without a Service: they are somebody's, and not ours.
+                // Old clients use Endpoints without a Service as leader election locks.
                 let annotations = e.metadata.annotations.as_ref();
                 annotations.is_some_and(|a| a.contains_key("control-plane.alpha.kubernetes.io/leader"))
             });
             let Some(existing) = existing.filter(|_| !leader) else { return Ok(Action::Done) };
-            // That a Service is gone is believed only if the API server says so itself.
+            // Confirm with the API server that the Service is gone.
             if self.client.namespaced::<Service>(&key.namespace).get_opt(&key.name).await?.is_none() {
                 match api.delete(&key.name, &DeleteParams::uid(existing.uid())).await {
                     Err(error) if error.is_not_found() => {}

@@ -1,4 +1,4 @@
-//! The Endpoints object of a Service. Pure.
+//! Computes the Endpoints object of a Service. No I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 const HEADLESS: &str = "service.kubernetes.io/headless";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
-/// Addresses in an Endpoints object at most; the rest is only in slices.
+/// The most addresses in an Endpoints object. The rest are only in slices.
 const MOST: usize = 1000;
 
-/// This controller made it, or upstream's.
+/// Whether this controller or upstream's created it.
 pub(super) fn is_ours(endpoints: &Endpoints) -> bool {
     endpoints.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|by| by == MANAGER)
 }
 
-/// The object that a Service should have; `None`: it has it.
+/// The Service's new Endpoints, or `None` if they are unchanged.
 pub(super) fn plan(service: &Service, selected: &[Arc<Pod>], existing: Option<&Endpoints>) -> Option<Endpoints> {
     let (subsets, truncated) = truncate(subsets(service, selected));
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
@@ -52,7 +52,7 @@ pub(super) fn plan(service: &Service, selected: &[Arc<Pod>], existing: Option<&E
 
 type PortKey = (String, i32, String);
 
-/// Ports, the ready addresses behind them and the others.
+/// A set of ports, with its ready and its not-ready addresses.
 type Group = (Vec<EndpointPort>, Vec<EndpointAddress>, Vec<EndpointAddress>);
 
 /// Addresses with the same ports share a subset.

@@ -1,4 +1,4 @@
-//! EndpointSlices: where the pods of a Service are.
+//! Maintains the EndpointSlices of Services.
 
 pub(crate) mod mirroring;
 mod plan;
@@ -28,7 +28,7 @@ struct Slices {
     most: usize,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (services, pods, nodes, slices) = (cluster.services(), cluster.pods(), cluster.nodes(), cluster.slices());
     let all = services.store();
@@ -49,7 +49,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// The Services that select a pod, before or after its change. A change that no endpoint shows wakes nobody.
+/// The Services that select a Pod before or after its change. A change that affects no endpoint yields none.
 pub(crate) fn services_of(change: &Change<Pod>, services: &Store<Service>) -> Vec<ObjectKey> {
     let states: Vec<&Pod> = match change {
         Change::Updated { old, new } if !shows(old, new) => return Vec::new(),
@@ -88,7 +88,7 @@ fn service_of(slice: &EndpointSlice) -> Vec<ObjectKey> {
     labels.get(plan::SERVICE_NAME).map(|name| ObjectKey::new(namespace, name)).into_iter().collect()
 }
 
-/// The pods of a Service; `None`: somebody else says where its endpoints are.
+/// The Service's selector, or `None` if another client manages its endpoints.
 pub(crate) fn selector(service: &Service) -> Option<Selector> {
     let spec = service.spec.as_ref()?;
     if spec.type_.as_deref() == Some("ExternalName") {
@@ -98,7 +98,7 @@ pub(crate) fn selector(service: &Service) -> Option<Selector> {
     Some(Selector::from_map(labels))
 }
 
-/// When something that endpoints show last changed: the newest of the Service's creation and its pods' readiness.
+/// The trigger time: the latest of the Service's creation and its Pods' readiness transitions.
 fn trigger(service: &Service, pods: &[Arc<Pod>]) -> Option<String> {
     let created = service.metadata.creation_timestamp.as_ref().map(|t| t.0);
     let ready = pods.iter().filter_map(|p| {
@@ -111,7 +111,7 @@ fn trigger(service: &Service, pods: &[Arc<Pod>]) -> Option<String> {
 #[async_trait::async_trait]
 impl Reconciler for Slices {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        // Slices of a Service that is gone go with it, by their owner reference.
+        // The garbage collector deletes the slices of a deleted Service.
         let Some(service) = self.services.get(key).filter(|s| !s.is_deleting()) else { return Ok(Action::Done) };
         let Some(selector) = selector(&service) else { return Ok(Action::Done) };
         let mut pods = self.pods.in_namespace(&key.namespace);

@@ -1,4 +1,4 @@
-//! The slices of a Service: which to make, change and delete so that they hold its pods. Pure.
+//! Decides which of a Service's slices to create, update and delete. No I/O.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const HEADLESS: &str = "service.kubernetes.io/headless";
 pub(super) const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// What a round looks at.
+/// The planner's input.
 pub(super) struct Observed<'a> {
     pub(super) service: &'a Service,
     /// The pods that the Service selects.
@@ -30,17 +30,17 @@ pub(super) struct Observed<'a> {
     pub(super) slices: &'a [Arc<EndpointSlice>],
     pub(super) node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
     pub(super) most: usize,
-    /// When what is told last changed, for the annotation; of slices that change.
+    /// The trigger time annotation for the slices that change.
     pub(super) trigger: Option<String>,
 }
 
-/// What is to be done.
+/// The writes to make.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) create: Vec<EndpointSlice>,
     pub(super) update: Vec<EndpointSlice>,
     pub(super) delete: Vec<EndpointSlice>,
-    /// Pods on nodes that are not there (yet): look again.
+    /// The unknown nodes of selected Pods. The key is retried.
     pub(super) unknown_nodes: Vec<String>,
 }
 
@@ -119,7 +119,7 @@ fn plan_family(observed: &Observed<'_>, family: &'static str, plan: &mut Plan) {
         delete.extend(made.delete);
     }
     delete.extend(existing.into_values().flatten().map(|s| (*s).clone()));
-    // A Service always has a slice, so that "no endpoints" can be told from "not looked at yet".
+    // A Service always has a slice, which distinguishes "no endpoints" from "not reconciled yet".
     if create.is_empty() && delete.len() == count {
         let placeholder_slice = new_slice(service, family, &[]);
         let keep = |s: &EndpointSlice| {
@@ -132,7 +132,7 @@ fn plan_family(observed: &Observed<'_>, family: &'static str, plan: &mut Plan) {
             None => create.push(placeholder_slice),
         }
     }
-    // What is to be deleted is rather made into what is to be created.
+    // Update a slice instead of deleting one and creating another.
     while !create.is_empty()
         && let Some(at) = delete.iter().position(|s| owned_by(s, service))
     {
@@ -161,8 +161,8 @@ fn plan_family(observed: &Observed<'_>, family: &'static str, plan: &mut Plan) {
     plan.delete.append(&mut delete);
 }
 
-/// Puts endpoints of the same ports into slices: those that are there stay where they are, the rest fill what changes
-/// anyway, then what has room, then new slices.
+/// Distributes endpoints with the same ports over slices. Existing ones stay in place, and new ones fill the slices
+/// that change anyway, then those with room, then new slices.
 fn arrange(
     observed: &Observed<'_>,
     family: &'static str,
@@ -218,7 +218,7 @@ fn arrange(
     plan
 }
 
-/// A pod is an endpoint from when it has an address until it ends.
+/// A Pod is an endpoint from when it has an address until it terminates.
 fn belongs(pod: &Pod) -> bool {
     !pods::is_finished(pod) && !ports::addresses(pod).is_empty()
 }
@@ -282,7 +282,7 @@ fn endpoint(service: &Service, pod: &Pod, node: Option<&Node>, family: &str) -> 
     })
 }
 
-/// Where the traffic to an endpoint should come from.
+/// The topology hints of an endpoint.
 fn hints(preference: &str, zone: Option<&str>, node: Option<&str>) -> Option<EndpointHints> {
     let near = matches!(preference, "PreferClose" | "PreferSameZone" | "PreferSameNode");
     let zone = zone.filter(|_| near).map(|name| vec![ForZone { name: name.to_owned() }]);

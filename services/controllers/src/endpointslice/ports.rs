@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::slim::{Container, Pod};
 
-/// The number behind a Service's port in a pod; `None`: the pod has no port of that name.
+/// The Pod's port number for a Service port, or `None` if it has no port of that name.
 pub(crate) fn target(pod: &Pod, port: &ServicePort) -> Option<i32> {
     let name = match &port.target_port {
         None => return Some(port.port),
@@ -25,13 +25,13 @@ pub(crate) fn target(pod: &Pod, port: &ServicePort) -> Option<i32> {
         .map(|p| p.container_port)
 }
 
-/// The Service has no address of its own.
+/// Whether the Service has no cluster IP.
 pub(crate) fn is_headless(service: &Service) -> bool {
     let address = service.spec.as_ref().and_then(|s| s.cluster_ip.as_deref()).unwrap_or_default();
     address.is_empty() || address == "None"
 }
 
-/// The pod's name is part of its endpoint's DNS name.
+/// The hostname of the Pod's endpoint, if it has one.
 pub(crate) fn hostname(pod: &Pod, service: &Service) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     let same = spec.subdomain == service.metadata.name && pod.metadata.namespace == service.metadata.namespace;

@@ -1,4 +1,4 @@
-//! Who owns whom, over all resources: informers of metadata, each with an index by owner.
+//! The ownership graph: a metadata informer for each resource, indexed by owner.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::vertex::Vertex;
 use crate::cluster::Cluster;
 
 const OWNER: &str = "owner";
-/// Resources that own nothing and are owned by nothing, and change all the time.
+/// Resources that have no owners or dependents, and change constantly.
 const IGNORED: [&str; 2] = ["events", "events.events.k8s.io"];
 
 /// The resources of a server, and an informer for each.
@@ -28,12 +28,12 @@ pub(super) struct Found {
     pub(super) object: Arc<Vertex>,
 }
 
-/// The key of an object in the queue: its resource is part of the name.
+/// An object's queue key, whose name includes its resource.
 pub(super) fn key_of(resource: &ApiResource, object: &ObjectKey) -> ObjectKey {
     ObjectKey::new(object.namespace.clone(), format!("{}/{}", resource.group_resource(), object.name))
 }
 
-/// The resources that the collector follows, in one order.
+/// The resources that the collector watches, sorted.
 pub(super) fn followed(served: &[Served]) -> BTreeMap<String, ApiResource> {
     let wanted =
         |s: &&Served| s.takes(&["list", "watch", "delete"]) && !IGNORED.contains(&s.resource.group_resource().as_str());
@@ -41,7 +41,7 @@ pub(super) fn followed(served: &[Served]) -> BTreeMap<String, ApiResource> {
 }
 
 impl Graph {
-    /// A graph over these resources, which takes over the informers of the one before.
+    /// A graph of these resources, which reuses the previous graph's informers.
     pub(super) fn new(cluster: &Cluster, served: &[Served], before: Option<&Graph>) -> Self {
         let mut informers = BTreeMap::new();
         for (name, resource) in followed(served) {
@@ -68,13 +68,13 @@ impl Graph {
         Some(Found { resource: informer.resource().clone(), object })
     }
 
-    /// The resource that a reference is about; `None`: the server does not have it.
+    /// The resource of a reference, or `None` if it is not served.
     pub(super) fn resource_of(&self, reference: &OwnerReference) -> Option<&ApiResource> {
         let group = reference.api_version.rsplit_once('/').map_or("", |(group, _)| group);
         self.kinds.get(&(group.to_owned(), reference.kind.clone()))
     }
 
-    /// The owner as the informer knows it, if it is the one meant.
+    /// The cached owner, if its UID matches.
     pub(super) fn known_owner(&self, reference: &OwnerReference, namespace: &str) -> Option<Arc<Vertex>> {
         let resource = self.resource_of(reference)?;
         let namespace = if resource.namespaced { namespace } else { "" };
@@ -82,7 +82,7 @@ impl Graph {
         store.find(namespace, &reference.name).filter(|o| *o.uid == *reference.uid)
     }
 
-    /// Everything that names this owner.
+    /// All dependents of this owner.
     pub(super) fn dependents(&self, uid: &str) -> Vec<Found> {
         let of = |informer: &Informer<Vertex>| {
             let resource = informer.resource().clone();
@@ -92,13 +92,13 @@ impl Graph {
         self.informers.values().flat_map(of).collect()
     }
 
-    /// Whom a change of an object of a resource wakes.
+    /// The keys that an object's change affects.
     pub(super) fn woken(&self, resource: &ApiResource, change: &Change<Vertex>) -> Vec<ObjectKey> {
         let object = change.object();
         let own = || key_of(resource, &object.key);
         match change {
             Change::Deleted(object) => {
-                // Those it owned may have no owner any more; those that owned it may have waited for it.
+                // Its dependents may have no owner left, and its owners may have been waiting for it.
                 let owned = self.dependents(&object.uid).into_iter().map(|f| key_of(&f.resource, &f.object.key));
                 owned.chain(self.owner_keys(object)).collect()
             }
@@ -108,11 +108,11 @@ impl Graph {
                 if (old.owners != new.owners || looks(old) != looks(new)) && self.is_interesting(new) {
                     keys.push(own());
                 }
-                // An owner that waits looks again when a dependent lets go of it or begins to go.
+                // A waiting owner is checked again when a dependent drops the reference or starts terminating.
                 if old.owners != new.owners || old.deleting != new.deleting {
                     keys.extend(self.owner_keys(old));
                 }
-                // When the owner begins to wait, those it owns are to go.
+                // When the owner starts a foreground deletion, its dependents must be deleted.
                 if !old.waits() && new.waits() {
                     let owned = self.dependents(&new.uid);
                     keys.extend(owned.into_iter().map(|f| key_of(&f.resource, &f.object.key)));
@@ -124,8 +124,8 @@ impl Graph {
         }
     }
 
-    /// It waits for the collector, or has an owner that has to be looked at: most owners are known and stay, and wake
-    /// what they own when they go.
+    /// Whether it waits for the collector, or has an owner that must be checked. Most owners are cached and alive, and
+    /// queue their dependents when they are deleted.
     fn is_interesting(&self, object: &Vertex) -> bool {
         if object.deleting {
             return object.foreground || object.orphan;
@@ -135,7 +135,7 @@ impl Graph {
         !object.owners.iter().all(stays)
     }
 
-    /// An object of this uid and kind lies in another namespace than a reference can mean.
+    /// Whether the referenced object exists in a namespace that the reference cannot reach.
     pub(super) fn lies_elsewhere(&self, reference: &OwnerReference) -> bool {
         let informer = self.resource_of(reference).and_then(|r| self.informers.get(&r.group_resource()));
         informer.is_some_and(|i| i.store().list().iter().any(|o| *o.uid == *reference.uid))

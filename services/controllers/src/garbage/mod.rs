@@ -1,9 +1,7 @@
-//! The garbage collector: objects whose owners are gone are deleted, owners that wait for what they own are let go when it
-//! is gone, and what is to be orphaned is let go first.
+//! The garbage collector. It deletes objects whose owners are gone, completes foreground deletions, and orphans dependents.
 //!
-//! It follows the metadata of every resource of the server; when the server gets others, it begins anew with them. One worker
-//! does it for all: owners and what they own may lie in different shards, and a shard that moves would have to be listed
-//! once for each resource there is.
+//! It watches the metadata of every resource, and restarts when the set of resources changes. Only the leader runs it,
+//! because owners and dependents may be in different shards, and a moving shard would have to be listed once per resource.
 
 mod graph;
 mod plan;
@@ -28,12 +26,13 @@ use plan::{Owner, Step};
 use vertex::Vertex;
 
 const NAME: &str = "garbage-collector";
-/// How often the server is asked for its resources.
+/// The discovery interval.
 const DISCOVERY: Duration = Duration::from_secs(30);
-/// A resource that cannot be listed (its own server is down, its conversion fails) is waited for so long, as upstream does.
+/// How long to wait for a resource that cannot be listed, because its server is down or its conversion fails. As
+/// upstream.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// And so long when the collector begins anew, with all that it knew: the definition of what is new may be gone already, or
-/// its conversion be broken, and no other garbage is to wait for that.
+/// The same after a restart with warm informers. A new resource may be gone or broken already, and must not delay other
+/// garbage.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until dropped.
@@ -56,7 +55,7 @@ pub(crate) async fn run(cluster: Cluster, workers: usize) {
     }
 }
 
-/// Waits until the server has other resources than these; all it has then.
+/// Waits until the served resources differ from these, and returns them.
 async fn changed(client: &Client, served: &[Served]) -> Vec<Served> {
     loop {
         tokio::time::sleep(DISCOVERY).await;
@@ -121,14 +120,14 @@ impl Collector {
                             .add(key_of(&dependent.resource, &dependent.object.key), trireme_client::Wakes::default());
                     }
                 }
-                // The last of them wakes it when it goes.
+                // The deletion of the last one queues it again.
                 Ok(Action::Done)
             }
             Step::Orphan(all) => {
                 let owner = [item.object.uid.to_string()];
                 let results = join_all(all.iter().map(|at| self.disown(&dependents[*at], &owner))).await;
                 results.into_iter().collect::<Result<Vec<()>, _>>()?;
-                // Looks again when it has seen that they are let go.
+                // Check again once the informers have seen them released.
                 Ok(Action::RequeueAfter(Duration::from_millis(1)))
             }
             Step::Finish(finalizer) => self.finish(item, finalizer).await,
@@ -149,7 +148,7 @@ impl Collector {
                     self.unblock(item).await?;
                 }
                 let params = DeleteParams {
-                    // Its owners are as they were looked at only in this version.
+                    // The decision about its owners holds only for this version.
                     preconditions: Some(Preconditions {
                         uid: Some(item.object.uid.to_string()),
                         resource_version: Some(item.object.version.to_string()).filter(|v| !unblock && !v.is_empty()),
@@ -159,7 +158,7 @@ impl Collector {
                 };
                 match self.api(item).delete(&item.object.key.name, &params).await {
                     Err(error) if error.is_not_found() => {}
-                    // It changed meanwhile (a status, most often): what it is now is looked at when it is seen.
+                    // It has changed, usually its status, and the new version queues it again.
                     Err(error) if error.is_conflict() => return Err(error.into()),
                     other => drop(other?),
                 }
@@ -173,7 +172,7 @@ impl Collector {
         self.client.metadata(&item.resource, &item.object.key.namespace)
     }
 
-    /// The informers know most owners; that one is gone is believed only if the server says so itself.
+    /// Looks an owner up in the cache, and confirms a missing one with the API server.
     async fn look_up(&self, item: &Found, reference: &OwnerReference) -> Result<Owner, Error> {
         let state = |owner: &Vertex| if owner.waits() { Owner::Waiting } else { Owner::Solid };
         let namespace = item.object.key.namespace.as_str();
@@ -182,7 +181,7 @@ impl Collector {
         }
         let Some(resource) = self.graph.resource_of(reference) else { return Ok(Owner::Unknown) };
         if resource.namespaced && namespace.is_empty() {
-            // A cluster-scoped object cannot be owned by one in a namespace; nobody can say which was meant.
+            // A cluster-scoped object cannot have a namespaced owner, so the reference cannot be resolved.
             return Ok(Owner::Unknown);
         }
         let namespace = if resource.namespaced { namespace } else { "" };
@@ -198,7 +197,7 @@ impl Collector {
         }
     }
 
-    /// An owner in another namespace is none.
+    /// Reports an owner reference that crosses namespaces, and so is invalid.
     fn tell_namespace(&self, item: &Found, reference: &OwnerReference, namespace: &str) {
         let Vertex { key, uid, .. } = &*item.object;
         let about = ObjectReference {
@@ -216,7 +215,7 @@ impl Collector {
         self.events.event_for(about, EventType::Warning, "OwnerRefInvalidNamespace", text);
     }
 
-    /// Takes owners out of an object's references.
+    /// Removes owners from an object's references.
     async fn disown(&self, item: &Found, uids: &[String]) -> Result<(), Error> {
         let rest: Vec<_> = item.object.owners.iter().filter(|r| !uids.contains(&r.uid)).cloned().collect();
         self.patch_owners(item, rest).await
@@ -230,7 +229,7 @@ impl Collector {
 
     async fn patch_owners(&self, item: &Found, owners: Vec<OwnerReference>) -> Result<(), Error> {
         let owners = if owners.is_empty() { Value::Null } else { json!(owners) };
-        // The whole list is written: only if nobody changed the object meanwhile.
+        // The whole list is replaced, so the write is conditional on the version.
         let Vertex { key, uid, version, .. } = &*item.object;
         let patch = json!({"metadata": {"uid": uid, "resourceVersion": version, "ownerReferences": owners}});
         match self.api(item).patch(&key.name, &PatchParams::default(), &Patch::Merge(patch)).await {
@@ -242,7 +241,7 @@ impl Collector {
     async fn finish(&self, item: &Found, finalizer: &str) -> Result<Action, ReconcileError> {
         let name = &item.object.key.name;
         let api = self.api(item);
-        // Dependents may have come since: the object itself is looked at again before it is let go.
+        // It may have new dependents, so read it again before releasing it.
         let Some(fresh) = api.get_opt(name).await? else { return Ok(Action::Done) };
         let finalizers = fresh.metadata.finalizers.as_deref().unwrap_or_default();
         let rest: Vec<_> = finalizers.iter().filter(|f| *f != finalizer).collect();

@@ -1,4 +1,4 @@
-//! What becomes of an object by the state of its owners and of what it owns. Pure.
+//! Decides an object's fate from the state of its owners and dependents. No I/O.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use trireme_client::Propagation;
@@ -7,38 +7,38 @@ use trireme_machinery::meta::{FOREGROUND, ORPHAN};
 use super::graph::Found;
 use super::vertex::Vertex;
 
-/// An owner as it was found.
+/// The state of an owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Owner {
     /// It exists.
     Solid,
     /// It does not exist (any more).
     Absent,
-    /// It is being deleted and waits for what it owns.
+    /// It is being deleted in the foreground, and waits for its dependents.
     Waiting,
-    /// The server does not know its kind: nobody can tell.
+    /// Its kind is not served, so its state is unknown.
     Unknown,
 }
 
-/// What is to be done with the object.
+/// The next step for an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     Nothing,
-    /// Take these owners (by uid) out of its references.
+    /// Remove the owners with these UIDs from its references.
     Disown(Vec<String>),
-    /// Delete it; before that let its references not block (a cycle of owners that wait).
+    /// Delete it. In a cycle of waiting owners, first make its references non-blocking.
     Delete {
         how: Propagation,
         unblock: bool,
     },
-    /// Take the finalizer away: all that was waited for is done.
+    /// Remove this finalizer, whose work is done.
     Finish(&'static str),
-    /// These dependents have to go first, or to be let go.
+    /// These dependents must be deleted or released first.
     Foreground(Vec<usize>),
     Orphan(Vec<usize>),
 }
 
-/// An object that is being deleted: by its finalizers. `dependents` are all that name it.
+/// Plans for a terminating object, by its finalizers.
 pub(super) fn leaving(object: &Vertex, dependents: &[Found]) -> Step {
     if object.orphan {
         let all: Vec<usize> = (0..dependents.len()).collect();
@@ -53,8 +53,8 @@ pub(super) fn leaving(object: &Vertex, dependents: &[Found]) -> Step {
     if blocking.is_empty() { Step::Finish(FOREGROUND) } else { Step::Foreground(blocking) }
 }
 
-/// An object with owners: by what was found of them, in the order of its references. `dependents` say for each of what
-/// it owns whether that waits for what it owns itself.
+/// Plans for an object with owners. `found` is in the order of its references, and `dependents` has, for each
+/// dependent, whether that waits for its own.
 pub(super) fn staying(object: &Vertex, found: &[Owner], dependents: &[bool]) -> Step {
     let uids = |wanted: &[Owner]| -> Vec<String> {
         let pairs = object.owners.iter().zip(found);

@@ -1,4 +1,4 @@
-//! What the collector keeps of an object. The leader has every object of the cluster, so each is small.
+//! The part of an object that the collector caches. It is small, since the leader has one for every object.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize;
@@ -6,13 +6,13 @@ use trireme_client::{Kept, MetaObject, ObjectKey, parse_revision};
 use trireme_machinery::meta::{FOREGROUND, ORPHAN};
 use trireme_machinery::shard::Identity;
 
-/// An object of any kind, as far as who owns whom goes.
+/// The ownership metadata of an object of any kind.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(from = "MetaObject")]
 pub(super) struct Vertex {
     pub(super) key: ObjectKey,
     pub(super) uid: Box<str>,
-    /// As the server gave it: one of an aggregated API need be no number.
+    /// The resourceVersion as text, since an aggregated API's need not be a number.
     pub(super) version: Box<str>,
     pub(super) owners: Box<[OwnerReference]>,
     pub(super) deleting: bool,
@@ -25,7 +25,7 @@ pub(super) struct Vertex {
 // === impl Vertex ===
 
 impl Vertex {
-    /// It waits for what it owns to be deleted.
+    /// Whether it waits for its dependents to be deleted.
     pub(super) fn waits(&self) -> bool {
         self.deleting && self.foreground
     }

@@ -1,4 +1,4 @@
-//! What the conditions of a namespace say while it goes away. Pure.
+//! Computes the conditions of a terminating namespace. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NamespaceCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-/// What a round of deleting found.
+/// The result of one deletion pass.
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// Groups that could not be asked for their resources.
+    /// The groups whose discovery failed.
     pub(super) undiscovered: Vec<(String, String)>,
     /// What could not be deleted or listed.
     pub(super) failures: Vec<String>,
@@ -17,7 +17,7 @@ pub(super) struct Found {
     pub(super) remaining: BTreeMap<String, usize>,
     /// Finalizer → how many objects have it.
     pub(super) finalizers: BTreeMap<String, usize>,
-    /// Pods remain, so nothing else was looked at.
+    /// Pods remain, so no other resource was processed.
     pub(super) waits_for_pods: bool,
 }
 
@@ -34,7 +34,7 @@ struct Verdict {
     fine: (&'static str, &'static str),
 }
 
-/// The conditions after a round; `None` if they are as before.
+/// The new conditions, or `None` if they are unchanged.
 pub(super) fn update(before: &[NamespaceCondition], found: &Found, now: Timestamp) -> Option<Vec<NamespaceCondition>> {
     let mut conditions = before.to_vec();
     for verdict in verdicts(found) {
@@ -61,7 +61,7 @@ pub(super) fn update(before: &[NamespaceCondition], found: &Found, now: Timestam
 }
 
 fn verdicts(found: &Found) -> [Verdict; 5] {
-    // Of the rest nothing is said as long as pods keep it from being looked at.
+    // Other resources are not reported while Pods remain.
     let totals = !found.waits_for_pods;
     let list = |counts: &BTreeMap<String, usize>, word: &str| {
         let each: Vec<_> =

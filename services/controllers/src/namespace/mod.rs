@@ -1,4 +1,4 @@
-//! Namespaces that go away: everything in them is deleted, pods first, then the finalizer `kubernetes` is taken off.
+//! Empties terminating namespaces, Pods first, and then removes the finalizer `kubernetes`.
 
 mod conditions;
 
@@ -27,7 +27,7 @@ struct Namespaces {
     clock: Clock,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let namespaces = cluster.namespaces();
     let controller = cluster
@@ -76,7 +76,7 @@ fn finalizers(namespace: &Namespace) -> Vec<String> {
 }
 
 impl Namespaces {
-    /// Deletes everything that can be, and says what is left.
+    /// Deletes all that it can, and returns what is left.
     async fn empty(&self, namespace: &str) -> Result<Found, Error> {
         let discovered = self.client.discover().await?;
         let mut found = Found { undiscovered: discovered.failed, ..Found::default() };
@@ -134,7 +134,7 @@ impl Namespaces {
                 each.into_iter()
                     .for_each(|(finalizer, count)| *found.finalizers.entry(finalizer).or_default() += count);
             }
-            // The resource is not served any more, or not to be listed.
+            // The resource is no longer served, or cannot be listed.
             Err(error) if error.is_not_found() || error.code() == Some(405) => {}
             Err(error) => found.failures.push(error.to_string()),
         }
@@ -151,7 +151,7 @@ impl Namespaces {
         }
     }
 
-    /// Pods may take as long as they were given; nothing else says when it is done.
+    /// When to check again. Pods may use their whole grace period, and no event signals completion.
     async fn patience(&self, namespace: &Namespace) -> Duration {
         let name = namespace.key().name;
         let listed = self.client.namespaced::<Pod>(&name).list(&ListParams::default()).await;
@@ -160,7 +160,7 @@ impl Namespaces {
         let deleted = namespace.meta().deletion_timestamp.as_ref().map(|t| t.0).unwrap_or_default();
         let passed = self.clock.since(deleted);
         let left = Duration::from_secs(u64::try_from(grace).unwrap_or(0)).saturating_sub(passed);
-        // Short looks while it is young: what is left is mostly on its way.
+        // Check often at first, when most of what remains is already terminating.
         left.min(Duration::from_secs(2)).max((passed / 4).clamp(Duration::from_millis(200), Duration::from_secs(15)))
     }
 }

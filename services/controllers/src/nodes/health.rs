@@ -1,5 +1,7 @@
-//! Whether a node gave a sign of life lately. Pure: signs are what changes (its Lease, its heartbeat), and their time is
-//! when this worker saw them, so that no clock of another machine is believed.
+//! Decides whether a node has sent a heartbeat recently. No I/O.
+//!
+//! A heartbeat is a change of its Lease or status, timed by when this worker saw it, so that no other machine's clock is
+//! trusted.
 
 use std::time::Duration;
 
@@ -10,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::common::conditions;
 
-/// Conditions that become unknown with the node.
+/// The conditions that become Unknown with the node.
 const REPORTED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
-/// What was seen of a node.
+/// The heartbeats observed from a node.
 #[derive(Debug, Clone)]
 pub(super) struct Health {
     uid: String,
@@ -22,7 +24,7 @@ pub(super) struct Health {
     last_sign: Instant,
 }
 
-/// The signs of a node as they are now.
+/// A node's current heartbeat timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Heartbeats {
     /// `lastHeartbeatTime` of its Ready condition.
@@ -43,12 +45,12 @@ impl Health {
         Self { uid: uid.to_owned(), heartbeat: signs.heartbeat, renewed: signs.renewed, last_sign: now }
     }
 
-    /// It is about this node, not one of the same name before it.
+    /// Whether this is about the node with this UID, and not an earlier one of the same name.
     pub(super) fn is_of(&self, uid: &str) -> bool {
         self.uid == uid
     }
 
-    /// Notes what is seen now; says how long ago the last sign came.
+    /// Records the current timestamps, and returns the time since the last heartbeat.
     pub(super) fn see(&mut self, signs: Heartbeats, now: Instant) -> Duration {
         let renewed = signs.renewed > self.renewed;
         if signs.heartbeat != self.heartbeat || renewed {
@@ -59,18 +61,18 @@ impl Health {
         now.saturating_duration_since(self.last_sign)
     }
 
-    /// Gives it more time: nothing could have been seen.
+    /// Restarts the grace period, after a time in which no heartbeat could be observed.
     pub(super) fn excuse(&mut self, now: Instant) {
         self.last_sign = now;
     }
 }
 
-/// How long a node may be silent: one that never reported has longer.
+/// A node's grace period, which is longer if it has never reported.
 pub(super) fn grace(node: &Node, monitor: Duration, startup: Duration) -> Duration {
     if conditions::of_node(node, "Ready").is_some() { monitor } else { startup }
 }
 
-/// The conditions of a node that is silent; `None`: they say so already.
+/// The conditions of an unresponsive node, or `None` if it has them already.
 pub(super) fn unknown(node: &Node, now: Timestamp) -> Option<Vec<NodeCondition>> {
     let before = node.status.as_ref().and_then(|s| s.conditions.clone()).unwrap_or_default();
     let mut after = before.clone();
@@ -113,7 +115,7 @@ mod tests {
         assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(1) }, after(30)), Duration::from_secs(30));
         assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(31)), Duration::ZERO);
         assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(41)), Duration::from_secs(10));
-        // An older Lease (a restored backup) is no sign; another heartbeat is.
+        // An older Lease, as after a restore, is not a heartbeat. A different status time is.
         assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(4) }, after(42)), Duration::from_secs(11));
         assert_eq!(health.see(Heartbeats { heartbeat: at(0), renewed: at(4) }, after(43)), Duration::ZERO);
     }

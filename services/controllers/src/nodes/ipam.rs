@@ -1,4 +1,4 @@
-//! A range of pod addresses for each node.
+//! Allocates a Pod CIDR to each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 
 const NAME: &str = "node-ipam";
 
-/// The cluster's range, cut into ranges of nodes.
+/// The cluster CIDR, divided into node CIDRs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ranges {
     whole: Cidr,
@@ -43,7 +43,7 @@ impl Ranges {
         format!("{}/{}", Ipv4Addr::from(address), self.node_bits)
     }
 
-    /// The indexes of our ranges that a range covers, whatever its size.
+    /// The indexes of the node CIDRs that a range of any size overlaps.
     fn covered(self, cidr: &str) -> Vec<u32> {
         let Some(taken) = cidr.parse().ok().filter(|taken| self.whole.overlaps(*taken)) else { return Vec::new() };
         let start = u32::from(self.whole.first());
@@ -52,7 +52,7 @@ impl Ranges {
         (index(first)..=index(last)).collect()
     }
 
-    /// The first range that nobody has.
+    /// The first unused range.
     pub(crate) fn free<'a>(self, taken: impl IntoIterator<Item = &'a str>) -> Option<String> {
         let taken: BTreeSet<u32> = taken.into_iter().flat_map(|cidr| self.covered(cidr)).collect();
         (0..self.count()).find(|index| !taken.contains(index)).map(|index| self.range(index))
@@ -64,11 +64,11 @@ struct Ipam {
     events: EventRecorder,
     nodes: Store<Node>,
     ranges: Ranges,
-    /// Ranges given to nodes whose change the informer has not seen.
+    /// The assignments that the informer has not seen yet.
     given: Mutex<BTreeMap<String, String>>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster, ranges: Ranges) -> (Controller, Arc<dyn Reconciler>) {
     let nodes = cluster.nodes();
     let controller = cluster.leading(NAME).watch(&nodes, |node| vec![node.key()]);
@@ -120,9 +120,9 @@ impl Ipam {
     }
 }
 
-/// The same range again for a node that was given one, else a free one.
+/// The range that this node was already given, or else a free one.
 fn choose(ranges: Ranges, nodes: &[Arc<Node>], given: &mut BTreeMap<String, String>, name: &str) -> Option<String> {
-    // Of those that went, or got theirs, nobody may have told this worker.
+    // This worker may have missed the deletion of a node, or another worker's assignment.
     let without: BTreeSet<String> = nodes.iter().filter(|n| range_of(n).is_none()).map(|n| n.key().name).collect();
     given.retain(|node, _| without.contains(node));
     let known: Vec<String> = nodes.iter().filter_map(|n| range_of(n)).collect();
@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(choose(&[node("a", None), node("b", None)], "a").as_deref(), Some(first), "the same again");
         assert_eq!(choose(&[node("a", None), node("b", None)], "b").as_deref(), Some(second));
         assert_eq!(choose(&[node("a", None), node("b", None), node("c", None)], "c"), None);
-        // That "a" went was another worker's affair.
+        // Another worker handled the deletion of "a".
         assert_eq!(choose(&[node("b", Some(second)), node("c", None)], "c").as_deref(), Some(first));
     }
 

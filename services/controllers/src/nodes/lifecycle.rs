@@ -1,5 +1,4 @@
-//! The life cycle of nodes: a node without signs of life becomes unknown, and its conditions become taints. Looks at each
-//! node every `--node-monitor-period`.
+//! Marks nodes without heartbeats as Unknown, and turns their conditions into taints. Runs every `--node-monitor-period`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +23,7 @@ use crate::common::conditions;
 
 const NAME: &str = "node-lifecycle";
 const LEASES: &str = "kube-node-lease";
-/// Older labels that are kept the same as the newer ones.
+/// Deprecated labels that mirror their replacements.
 const LABELS: [(&str, &str); 2] =
     [("kubernetes.io/os", "beta.kubernetes.io/os"), ("kubernetes.io/arch", "beta.kubernetes.io/arch")];
 
@@ -40,7 +39,7 @@ struct Nodes {
     seen: Mutex<Seen>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (nodes, leases) = (cluster.nodes(), cluster.node_leases());
     let controller = cluster.leading(NAME).quiet().watch(&nodes, |node| vec![node.key()]).reads(&leases);
@@ -90,7 +89,7 @@ impl Nodes {
         lease.spec.as_ref()?.renew_time.as_ref().map(|t| t.0)
     }
 
-    /// No sign of life for longer than its grace, as far as the informers know.
+    /// Whether the cached heartbeats are older than the grace period.
     fn is_silent(&self, node: &Arc<Node>) -> bool {
         let name = node.key().name;
         let signs = Heartbeats::of(node, self.renewed(&name));
@@ -101,7 +100,7 @@ impl Nodes {
         silence > health::grace(node, self.grace, self.startup)
     }
 
-    /// The informer may be behind, or this worker cut off: the Lease is looked at itself.
+    /// Reads the Lease from the API server, since the informer may be behind or disconnected.
     async fn is_really_silent(&self, node: &Node) -> Result<bool, Error> {
         let lease = self.client.namespaced::<Lease>(LEASES).get_opt(&node.key().name).await;
         let mut seen = self.seen.lock();
@@ -115,7 +114,7 @@ impl Nodes {
     async fn mark_unknown(&self, node: Arc<Node>) -> Result<Arc<Node>, Error> {
         let Some(unknown) = health::unknown(&node, self.clock.now_seconds()) else { return Ok(node) };
         let was_ready = conditions::of_node(&node, "Ready").is_some_and(|c| c.status == "True");
-        // What the informer has is not the whole node. Its conditions are as they were looked at only in this version.
+        // The cached Node is incomplete, so patch it, conditionally on this version.
         let patch = Patch::Strategic(json!({
             "metadata": {"uid": node.uid(), "resourceVersion": node.metadata.resource_version},
             "status": {"conditions": unknown},
@@ -127,7 +126,7 @@ impl Nodes {
         Ok(Arc::new(next))
     }
 
-    /// Taints and labels. Gives back when to look again, if a taint has to wait for its turn.
+    /// Updates taints and labels. Returns a requeue delay if a taint is rate-limited.
     async fn put_right(&self, node: &Node) -> Result<Option<Duration>, Error> {
         let (eviction, wait) = self.seen.lock().eviction(node, || self.nodes.list(), Instant::now());
         let mut patch = serde_json::Map::new();
@@ -140,7 +139,7 @@ impl Nodes {
             metadata.insert("labels".to_owned(), Value::Object(labels));
         }
         if !patch.is_empty() || !metadata.is_empty() {
-            // Taints are a whole list: only if nobody else changed the node meanwhile.
+            // The whole list of taints is replaced, so the write is conditional on the version.
             metadata.insert("resourceVersion".to_owned(), json!(node.metadata.resource_version));
             patch.insert("metadata".to_owned(), Value::Object(metadata));
             let patch = Patch::Merge(Value::Object(patch));

@@ -1,4 +1,4 @@
-//! Nodes: whether they live, what that means for their pods, and the addresses their pods get.
+//! The node controllers: health, its consequences for Pods, and Pod CIDRs.
 
 mod health;
 pub(crate) mod ipam;
@@ -14,7 +14,7 @@ mod zones;
 use k8s_openapi::api::core::v1::{Node, ObjectReference};
 use trireme_client::{EventRecorder, EventType, Object};
 
-/// What people see events about a node under: nodes are known by their names there.
+/// The reference for events about a node.
 fn reference(node: &Node) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".to_owned()),

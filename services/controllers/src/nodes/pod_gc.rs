@@ -1,7 +1,6 @@
-//! Pods that nobody looks after any more: of nodes that are gone, deleted before they were placed, and ended ones beyond a
-//! limit.
+//! Deletes the Pods of deleted nodes, terminating Pods that were never scheduled, and terminated Pods beyond a limit.
 //!
-//! The first two are each pod's own affair. The limit is the cluster's, so its leader looks at all pods that have ended.
+//! The first two run in the Pod's shard. The limit is cluster-wide, so the leader enforces it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,12 +22,12 @@ use crate::slim::Pod;
 
 const NAME: &str = "pod-garbage-collector";
 const ENDED: &str = "ended-pods";
-/// How often ended pods are counted, and how long a pod that was deleted before it was placed is left alone.
+/// How often terminated Pods are counted, and how long a deleted, unscheduled Pod is left alone.
 const PERIOD: Duration = Duration::from_secs(20);
-/// A node that is not there may have been renamed or not seen yet: this long is waited.
+/// How long to wait for a missing node, which may be registering again or not be cached yet.
 const QUARANTINE: Duration = Duration::from_secs(40);
 
-/// What a pod is deleted for.
+/// The reason to delete a Pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Why {
     NodeGone,
@@ -39,7 +38,7 @@ fn node_of(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|s| s.node_name.as_deref()).unwrap_or_default()
 }
 
-/// What there may be to collect a pod for, as far as the informers know.
+/// A reason to collect the Pod, according to the informers.
 fn doubt(pod: &Pod, nodes: &Store<Node>) -> Option<Why> {
     match node_of(pod) {
         "" => pod.is_deleting().then_some(Why::NeverPlaced),
@@ -57,13 +56,13 @@ struct Orphans {
     missing: Mutex<Missing>,
 }
 
-/// Nodes that pods name and that are not there: since when, and when a pod asked last.
+/// The missing nodes that Pods refer to: when each was first and last checked.
 #[derive(Default)]
 struct Missing(HashMap<String, (Instant, Instant)>);
 
 impl Missing {
-    /// How long the pods of such a node are still left alone. Each of them asks again when that is over, so where nobody
-    /// does the node was there meanwhile, or had no pods.
+    /// The remaining quarantine of a missing node's Pods. Each Pod checks again when it ends, so an entry that is not
+    /// checked means that the node returned or has no Pods.
     fn quarantine(&mut self, node: &str, now: Instant) -> Duration {
         self.0.retain(|_, (_, asked)| now.saturating_duration_since(*asked) < 2 * QUARANTINE);
         let (since, asked) = self.0.entry(node.to_owned()).or_insert((now, now));
@@ -71,13 +70,13 @@ impl Missing {
         QUARANTINE.saturating_sub(now.saturating_duration_since(*since))
     }
 
-    /// The node is there.
+    /// Ends the node's quarantine.
     fn found(&mut self, node: &str) {
         self.0.remove(node);
     }
 }
 
-/// The controller of pods of nodes that are gone, or of none, and its work.
+/// Builds the controller for Pods without an existing node.
 pub(crate) fn orphans(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (pods, nodes) = (cluster.pods(), cluster.nodes());
     let (all, known) = (pods.store(), nodes.store());
@@ -110,7 +109,7 @@ impl Reconciler for Orphans {
         };
         let left = match why {
             Why::NodeGone => self.missing.lock().quarantine(node_of(&pod), Instant::now()),
-            // Whoever is just placing it may be faster.
+            // A scheduler may be binding it right now.
             Why::NeverPlaced => {
                 let deleted = pod.metadata.deletion_timestamp.as_ref().map(|time| time.0).unwrap_or_default();
                 PERIOD.saturating_sub(self.clock.since(deleted))
@@ -119,7 +118,7 @@ impl Reconciler for Orphans {
         if !left.is_zero() {
             return Ok(Action::RequeueAfter(left));
         }
-        // That a node is gone is believed only if the API server says so itself.
+        // Confirm with the API server that the node is gone.
         if why == Why::NodeGone && self.client.api::<Node>().get_opt(node_of(&pod)).await?.is_some() {
             return Ok(Action::RequeueAfter(QUARANTINE));
         }
@@ -134,7 +133,7 @@ impl Orphans {
         let api = self.client.namespaced::<Pod>(&key.namespace);
         let gone = |error: &Error| error.is_not_found() || error.is_conflict();
         if !pods::is_finished(pod) {
-            // Nobody else will ever say that it ended.
+            // No kubelet will ever report its termination.
             let mut status = json!({"phase": "Failed"});
             if why == Why::NodeGone {
                 status["conditions"] = json!([PodCondition {
@@ -157,7 +156,7 @@ impl Orphans {
     }
 }
 
-/// Deletes a pod at once.
+/// Deletes a Pod without a grace period.
 async fn delete(client: &Client, pod: &impl Object) -> Result<(), Error> {
     let key = pod.key();
     let api = client.namespaced::<Pod>(&key.namespace);
@@ -175,8 +174,7 @@ struct Ended {
     threshold: usize,
 }
 
-/// The controller of pods that have ended, of which `--terminated-pod-gc-threshold` are kept, and its work. It has one key
-/// and looks at all each time.
+/// Builds the controller that keeps at most `--terminated-pod-gc-threshold` terminated Pods. It has a single key.
 pub(crate) fn ended(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let threshold = usize::try_from(cluster.config.terminated_pod_gc_threshold).unwrap_or(usize::MAX);
     let others = ["Pending", "Running", "Unknown"].map(|phase| format!("status.phase!={phase}")).join(",");
@@ -193,7 +191,7 @@ fn strip(pod: &mut MetaObject) {
     pod.metadata.owner_references = None;
 }
 
-/// Those beyond the limit, oldest first.
+/// The Pods beyond the limit, oldest first.
 fn superfluous(mut ended: Vec<Arc<MetaObject>>, threshold: usize) -> Vec<Arc<MetaObject>> {
     ended.sort_by_cached_key(|pod| (pod.metadata.creation_timestamp.as_ref().map(|time| time.0), pod.key()));
     ended.truncate(ended.len().saturating_sub(threshold));
@@ -243,10 +241,10 @@ mod tests {
         assert_eq!(missing.quarantine("n", at(0)), QUARANTINE);
         assert_eq!(missing.quarantine("n", at(10)), Duration::from_secs(30));
         assert_eq!(missing.quarantine("n", at(40)), Duration::ZERO);
-        // It came back, and a pod of it was looked at.
+        // The node returned, and one of its Pods was reconciled.
         missing.found("n");
         assert_eq!(missing.quarantine("n", at(50)), QUARANTINE);
-        // No pod was.
+        // None of its Pods was reconciled.
         assert_eq!(missing.quarantine("n", at(500)), QUARANTINE);
     }
 

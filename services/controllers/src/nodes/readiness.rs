@@ -1,4 +1,4 @@
-//! Pods of a node that nobody hears of are not ready, whatever their last word was.
+//! Marks the Pods of an unresponsive node as not ready.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ struct Readiness {
     clock: Clock,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (pods, nodes) = (cluster.pods(), cluster.nodes());
     let (all, known) = (pods.store(), nodes.store());
@@ -51,7 +51,7 @@ fn is_silent(node: &Node) -> bool {
     conditions::of_node(node, "Ready").is_some_and(|condition| condition.status == "Unknown")
 }
 
-/// The pod says that it is ready, and its node says nothing.
+/// Whether the Pod is marked ready although its node is unresponsive.
 fn is_wrong(pod: &Pod, nodes: &Store<Node>) -> bool {
     let node = || nodes.find("", pod.spec.as_ref()?.node_name.as_deref()?);
     pods::is_ready(pod) && node().is_some_and(|node| is_silent(&node))
@@ -62,7 +62,7 @@ impl Reconciler for Readiness {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(pod) = self.pods.get(key).filter(|pod| is_wrong(pod, &self.nodes)) else { return Ok(Action::Done) };
         let patch = Patch::Strategic(json!({
-            // Only in the version that was looked at.
+            // Conditional on the cached version.
             "metadata": {"uid": pod.uid(), "resourceVersion": pod.metadata.resource_version},
             "status": {"conditions": [
                 {"type": "Ready", "status": "False", "lastTransitionTime": self.clock.now_seconds().to_string()},
@@ -96,7 +96,7 @@ mod tests {
         };
         assert!(is_wrong(&pod(Some("silent"), "True"), &nodes));
         assert!(!is_wrong(&pod(Some("silent"), "False"), &nodes));
-        // A node that is not ready still speaks for its pods.
+        // A node that reports itself not ready still reports its Pods.
         for node in [Some("well"), Some("ill"), Some("gone"), None] {
             assert!(!is_wrong(&pod(node, "True"), &nodes), "{node:?}");
         }

@@ -1,7 +1,7 @@
-//! What a worker has seen of the nodes itself. Pure: it is told what it looks at and when.
+//! The heartbeats that this worker has observed. No I/O.
 //!
-//! It may be lost, and then every node has its grace anew. So it is after a time in which nobody could see the nodes live:
-//! this worker did not lead, or the API server did not answer, and they could not tell it anything either.
+//! If they are lost, every node's grace period restarts. The same applies after a time in which this worker did not lead or
+//! the API server was unavailable, since the nodes could not report either.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use super::health::{Health, Heartbeats};
 use super::taints::{self, Eviction};
 use super::zones::{self, Limits, Rates, Turn, Zones};
 
-/// See the module.
+/// The observed heartbeats and zone states.
 pub(super) struct Seen {
-    /// How often each node is looked at.
+    /// How often each node is checked.
     period: Duration,
     rates: Rates,
     health: HashMap<String, (Health, Arc<Node>)>,
-    /// When any node was looked at last.
+    /// When any node was last checked.
     looked: Option<Instant>,
-    /// The API server did not answer when it was asked last.
+    /// The last request to the API server failed.
     cut_off: bool,
-    /// As they were counted at a time.
+    /// The zones, and when they were counted.
     zones: Option<(Zones, Instant)>,
     limits: Limits,
-    /// No node is ready; nothing before the first look.
+    /// Whether no node is ready; `None` before the first check.
     dark: Option<bool>,
 }
 
@@ -38,7 +38,7 @@ impl Seen {
         Self { period, rates, health, looked: None, cut_off: false, zones: None, limits, dark: None }
     }
 
-    /// Looks at a node: for how long it has been silent, `None` if it was not known.
+    /// Returns the time since the node's last heartbeat, or `None` for a new node.
     pub(super) fn look(&mut self, node: &Arc<Node>, signs: Heartbeats, now: Instant) -> Option<Duration> {
         let before = self.looked.replace(now);
         if before.is_some_and(|before| now.saturating_duration_since(before) > self.period * 2) {
@@ -56,12 +56,12 @@ impl Seen {
         }
     }
 
-    /// The API server was asked about a silent node and did not answer.
+    /// Records that reading an unresponsive node's Lease failed.
     pub(super) fn unanswered(&mut self) {
         self.cut_off = true;
     }
 
-    /// It answered, with these signs of the node. Whether that is to be taken for dead.
+    /// Records the heartbeats read from the API server. Returns whether the node is unresponsive.
     pub(super) fn answered(&mut self, node: &Node, signs: Heartbeats, now: Instant) -> bool {
         if std::mem::take(&mut self.cut_off) {
             self.excuse(now);
@@ -69,18 +69,18 @@ impl Seen {
         self.health.get_mut(&node.key().name).is_some_and(|(health, _)| !health.see(signs, now).is_zero())
     }
 
-    /// The node is gone; as it was last, if it was known.
+    /// Removes a deleted node, and returns its last known state.
     pub(super) fn forget(&mut self, name: &str) -> Option<Arc<Node>> {
         self.health.remove(name).map(|(_, node)| node)
     }
 
-    /// Everyone gets their grace anew.
+    /// Restarts every node's grace period.
     fn excuse(&mut self, now: Instant) {
         self.health.values_mut().for_each(|(health, _)| health.excuse(now));
     }
 
-    /// What may be done about the pods of a node, and when to ask again if it has to wait for its turn. All nodes are
-    /// counted once a period, and this one as it is now.
+    /// Whether a node's Pods may be evicted, and a retry delay if that is rate-limited. All nodes are counted once per
+    /// period, and this one now.
     pub(super) fn eviction(
         &mut self,
         node: &Node,
@@ -95,7 +95,7 @@ impl Seen {
             Some(Turn::Dark) => tracing::warn!("no node is ready any more: nothing is evicted meanwhile"),
             Some(Turn::Light) => {
                 tracing::info!("a node is ready again");
-                // Nothing could be seen while all was dark.
+                // No heartbeat could be observed during the outage.
                 self.excuse(now);
             }
             None => {}
@@ -133,7 +133,7 @@ mod tests {
         Seen::new(PERIOD, Rates { normal: 0.1, secondary: 0.01, large: 50, threshold: 0.55 })
     }
 
-    /// Looks every period from one second to another; whether the node was silent for longer than its grace.
+    /// Checks once per period over a range of seconds. Returns whether the node exceeded its grace period.
     fn looks(seen: &mut Seen, start: Instant, seconds: std::ops::Range<u64>, signs: Heartbeats) -> bool {
         let node = node("n", "True");
         seconds.step_by(5).any(|at| seen.look(&node, signs, start + Duration::from_secs(at)).is_some_and(|s| s > GRACE))
@@ -152,7 +152,7 @@ mod tests {
     fn after_a_time_without_looks_everyone_has_their_grace_anew() {
         let (mut seen, start) = (seen(), Instant::now());
         assert!(!looks(&mut seen, start, 0..31, renewed(1)));
-        // The claim was lost, or the API server was away, and the node has not renewed its Lease yet.
+        // The lease was lost or the API server was unavailable, and the node has not renewed yet.
         assert!(!looks(&mut seen, start, 100..141, renewed(1)));
         assert!(looks(&mut seen, start, 145..146, renewed(1)));
     }
@@ -175,7 +175,7 @@ mod tests {
         let none = || -> Vec<Arc<Node>> { panic!("they are counted again") };
         assert_eq!(seen.eviction(&node("a", "True"), all, start), (Eviction::Held, None));
         assert_eq!(seen.eviction(&node("a", "Unknown"), none, start), (Eviction::Allowed, None));
-        // What this node became counts at once.
+        // This node's new state counts immediately.
         assert_eq!(seen.eviction(&node("b", "Unknown"), none, start), (Eviction::Suspended, None));
         assert_eq!(seen.eviction(&node("b", "True"), all, start + PERIOD), (Eviction::Held, None));
     }

@@ -1,4 +1,4 @@
-//! The taints that a node's conditions mean. Pure.
+//! Maps a node's conditions to taints. No I/O.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
@@ -20,14 +20,14 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
     ("PIDPressure", "True", "node.kubernetes.io/pid-pressure"),
 ];
 
-/// What may be done about pods that run on a node.
+/// Whether a node's NoExecute taint may be set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Eviction {
-    /// The taint that the Ready condition means may be set.
+    /// The taint for its Ready condition may be added.
     Allowed,
     /// A taint that is there may change, none may be added.
     Held,
-    /// None may be there: all nodes look dead, so it is rather this worker that cannot see.
+    /// The taint is removed: all nodes appear down, so the fault is probably in the control plane.
     Suspended,
 }
 
@@ -35,7 +35,7 @@ fn ready(node: &Node) -> &str {
     conditions::of_node(node, "Ready").map_or("", |c| c.status.as_str())
 }
 
-/// The taint against running pods that the node's Ready condition means.
+/// The NoExecute taint for the node's Ready condition.
 pub(super) fn evicting(node: &Node) -> Option<&'static str> {
     match ready(node) {
         "False" => Some(NOT_READY),
@@ -44,7 +44,7 @@ pub(super) fn evicting(node: &Node) -> Option<&'static str> {
     }
 }
 
-/// The node has the taint against running pods already, in either form.
+/// Whether the node already has either NoExecute taint.
 pub(super) fn evicts(node: &Node) -> bool {
     of(node).iter().any(|t| t.effect == NO_EXECUTE && matches!(t.key.as_str(), NOT_READY | UNREACHABLE))
 }
@@ -62,7 +62,7 @@ fn is_ours(taint: &Taint) -> bool {
     }
 }
 
-/// The taints the node should have; `None`: it has them.
+/// The node's new taints, or `None` if they are unchanged.
 pub(super) fn plan(node: &Node, eviction: Eviction, now: Timestamp) -> Option<Vec<Taint>> {
     let before = of(node);
     let mut wanted: Vec<(&str, &str)> = Vec::new();
@@ -79,7 +79,7 @@ pub(super) fn plan(node: &Node, eviction: Eviction, now: Timestamp) -> Option<Ve
         Eviction::Held => evicts(node),
         Eviction::Suspended => false,
     };
-    // A node that did not report yet keeps the taint that keeps pods away from it until it does.
+    // A node keeps its not-ready taint until its first report.
     let unreported = conditions::of_node(node, "Ready").is_none();
     if let Some(taint) = evicting(node).filter(|_| may) {
         wanted.push((taint, NO_EXECUTE));

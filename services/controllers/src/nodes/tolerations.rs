@@ -20,7 +20,7 @@ use crate::common::taint::{NO_EXECUTE, tolerates};
 use crate::slim::Pod;
 
 const NAME: &str = "taint-eviction";
-/// Whenever this many more pods are to go, those that are not known any more are forgotten.
+/// After this many new pending evictions, those of unknown Pods are dropped.
 const SWEEP: usize = 1024;
 
 struct Evictions {
@@ -29,17 +29,17 @@ struct Evictions {
     pods: Store<Pod>,
     nodes: Store<Node>,
     clock: Clock,
-    /// Pods whose end is set, with the time a taint without one was first seen.
+    /// The Pods with a pending eviction, and when a taint without a timestamp was first seen.
     pending: Mutex<HashMap<ObjectKey, Timestamp>>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (pods, nodes) = (cluster.pods(), cluster.nodes());
     let (all, known) = (pods.store(), nodes.store());
     let controller = cluster
         .controller(NAME)
-        // A pod is looked at when it comes to a node that evicts; when a node begins to, its pods are.
+        // A Pod is queued when it is bound to a tainted node, and a node's Pods when it becomes tainted.
         .watch_changes(&pods, move |change| match change {
             Change::Updated { old, new } if placed(old) == placed(new) => Vec::new(),
             Change::Updated { new: pod, .. } | Change::Added(pod) => {
@@ -75,7 +75,7 @@ fn evicting(node: &Node) -> Vec<Taint> {
     taints.into_iter().flatten().filter(|t| t.effect == NO_EXECUTE).cloned().collect()
 }
 
-/// Since when a pod is on its node: when it was bound, or made, if it was made for that node.
+/// When the Pod was bound to its node, or created if it had a node from the start.
 fn placed_at(pod: &Pod) -> Option<Timestamp> {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
     let scheduled = conditions.into_iter().flatten().find(|c| c.type_ == "PodScheduled" && c.status == "True");
@@ -83,8 +83,8 @@ fn placed_at(pod: &Pod) -> Option<Timestamp> {
     bound.or(pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
 }
 
-/// When a pod has to go: `None`: never. A toleration lasts from when both are there, the taint and the pod: one that comes
-/// to a node tainted long ago has its whole time. `seen` stands in for a taint that does not say since when it is there.
+/// When to evict a Pod, or `None` for never. A toleration runs from the later of the taint and the Pod's arrival.
+/// `seen` replaces a taint's missing timestamp.
 fn end(tolerations: &[Toleration], taints: &[Taint], seen: Timestamp, placed: Option<Timestamp>) -> Option<Timestamp> {
     let end_of = |taint: &Taint| {
         let since = taint.time_added.as_ref().map_or(seen, |t| t.0);
@@ -121,7 +121,7 @@ impl Reconciler for Evictions {
         if end > now {
             let mut pending = self.pending.lock();
             if pending.len() % SWEEP == SWEEP - 1 {
-                // Pods whose shard went to another worker are never looked at again.
+                // Pods whose shard has moved are never reconciled here again.
                 pending.retain(|key, _| self.pods.get(key).is_some());
             }
             pending.entry(key.clone()).or_insert(seen);
@@ -205,13 +205,13 @@ mod tests {
             let end = end(&tolerated, &down, Timestamp::UNIX_EPOCH, placed_at(pod));
             end.map(Timestamp::as_second)
         };
-        // Bound an hour after the taint (which came at 00:16:40), whenever it was made.
+        // Bound an hour after the taint at 00:16:40, regardless of its creation.
         assert_eq!(end_of(&pod("1970-01-01T00:00:00Z", Some("1970-01-01T01:16:40Z"))), Some(4600 + 300));
-        // Made for the node.
+        // Created with a node.
         assert_eq!(end_of(&pod("1970-01-01T01:16:40Z", None)), Some(4600 + 300));
-        // It was there before.
+        // It was on the node before the taint.
         assert_eq!(end_of(&pod("1970-01-01T00:00:00Z", Some("1970-01-01T00:00:01Z"))), Some(1300));
-        // What does not tolerate goes at once, however new it is.
+        // A Pod without a toleration is evicted immediately, however new.
         let placed = placed_at(&pod("1970-01-01T01:16:40Z", None));
         assert_eq!(end(&[], &down, Timestamp::UNIX_EPOCH, placed).map(Timestamp::as_second), Some(1000));
     }

@@ -1,4 +1,4 @@
-//! How long kubelets may keep what pods read, by the size of the cluster: an annotation of each node.
+//! Annotates each node with how long its kubelet may cache objects, depending on the cluster's size.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,11 +13,11 @@ use crate::cluster::Cluster;
 
 const NAME: &str = "ttl";
 const ANNOTATION: &str = "node.alpha.kubernetes.io/ttl";
-/// (from this size on, up to this size, seconds); the steps overlap, so that a size between two changes nothing.
+/// (minimum size, maximum size, seconds). The steps overlap, which gives hysteresis.
 const STEPS: [(usize, usize, u32); 5] =
     [(0, 100, 0), (90, 500, 15), (450, 1000, 30), (900, 2000, 60), (1800, usize::MAX, 300)];
 
-/// The step of a size, coming from another.
+/// The step for a cluster size, starting from step `at`.
 fn step(mut at: usize, size: usize) -> usize {
     while size > STEPS[at].1 && at + 1 < STEPS.len() {
         at += 1;
@@ -34,7 +34,7 @@ struct Ttl {
     step: AtomicUsize,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let nodes = cluster.nodes();
     let controller = cluster.leading(NAME).watch(&nodes, |node| vec![node.key()]);

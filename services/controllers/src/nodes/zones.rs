@@ -1,4 +1,4 @@
-//! How bad it is: whether few, many or all nodes of a zone are not ready, and how fast pods are evicted then. Pure.
+//! Classifies each zone by its share of unready nodes, which sets the eviction rate. No I/O.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ impl Count {
     }
 }
 
-/// Rates and thresholds, as the flags have them.
+/// The eviction rates and thresholds from the flags.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rates {
     pub(super) normal: f64,
@@ -55,7 +55,7 @@ pub(super) fn of(node: &Node) -> String {
 #[derive(Debug)]
 pub(super) struct Zones {
     counts: HashMap<String, Count>,
-    /// Where each node counts, and whether as a ready one.
+    /// Each node's zone and readiness.
     nodes: HashMap<String, (String, bool)>,
     rates: Rates,
 }
@@ -67,7 +67,7 @@ impl Zones {
         zones
     }
 
-    /// Counts a node as it is now.
+    /// Records a node's current state.
     pub(super) fn see(&mut self, node: &Node) {
         let name = node.key().name;
         if let Some((zone, ready)) = self.nodes.remove(&name)
@@ -100,12 +100,12 @@ impl Zones {
         self.counts.get(zone).map_or(State::Normal, |count| self.state_of(*count))
     }
 
-    /// No node of any zone is ready: then it is rather this worker that is cut off.
+    /// Whether no node in any zone is ready, which suggests a fault in the control plane.
     pub(super) fn all_dark(&self) -> bool {
         !self.nodes.is_empty() && self.counts.values().all(|count| count.ready == 0)
     }
 
-    /// Nodes a second that may be tainted in a zone.
+    /// The nodes per second that may be tainted in a zone.
     pub(super) fn rate(&self, zone: &str) -> f64 {
         let size = self.counts.get(zone).map_or(0, |c| c.ready + c.not_ready);
         match self.state(zone) {
@@ -116,16 +116,16 @@ impl Zones {
     }
 }
 
-/// Whether any node is ready has changed.
+/// A change in whether any node is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Turn {
-    /// None is any more.
+    /// No node is ready any more.
     Dark,
-    /// One is again.
+    /// A node is ready again.
     Light,
 }
 
-/// What has changed since the last look. That no node is ready when they are first looked at is how clusters begin.
+/// The change since the last check. Having no ready node at the first check is normal for a new cluster.
 pub(super) fn turn(before: Option<bool>, dark: bool) -> Option<Turn> {
     match (before, dark) {
         (Some(false), true) => Some(Turn::Dark),
@@ -141,7 +141,7 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// Whether a node of the zone may be tainted now; if not, when to ask again.
+    /// Takes the zone's next slot to taint a node, or returns when to retry.
     pub(super) fn ask(&mut self, zones: &Zones, zone: &str, now: Instant) -> (Eviction, Option<Duration>) {
         if zones.all_dark() {
             return (Eviction::Suspended, None);

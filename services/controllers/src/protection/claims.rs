@@ -1,4 +1,4 @@
-//! PersistentVolumeClaims stay while a pod on a node uses them.
+//! Protects PersistentVolumeClaims that a scheduled Pod uses.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ struct Claims {
     pods: Store<Pod>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (claims, pods) = (cluster.claims(), cluster.pods());
     let controller = cluster
@@ -32,12 +32,12 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// The claims that a change of a pod may have set free.
+/// The claims that a Pod's change may have released.
 fn released(change: &Change<Pod>) -> Vec<ObjectKey> {
     let gone = match change {
         Change::Added(_) => return Vec::new(),
         Change::Deleted(pod) => pod,
-        // Another one of this name took its place.
+        // It was replaced by a Pod of the same name.
         Change::Updated { old, new } if old.uid() != new.uid() => old,
         Change::Updated { new, .. } if is_shut_down(new) => new,
         Change::Updated { .. } => return Vec::new(),
@@ -45,13 +45,13 @@ fn released(change: &Change<Pod>) -> Vec<ObjectKey> {
     pods::claims(gone).map(|claim| claim.key).collect()
 }
 
-/// The node is done with the pod, or it was deleted by force: it waits for its own finalizers only.
+/// Whether the kubelet has finished with the Pod or it was force-deleted, so that only its finalizers remain.
 fn is_shut_down(pod: &Pod) -> bool {
     pod.is_deleting() && pod.metadata.deletion_grace_period_seconds == Some(0)
 }
 
-/// The pod keeps the claim. One that is not on a node yet does not: a node starts no pod whose claim is deleted. One that
-/// has ended does, until it is gone; but not one that is shut down and whose own the claim is, for it may wait for it.
+/// Whether the Pod protects the claim. An unscheduled Pod does not, since a kubelet starts no Pod with a deleted claim.
+/// A terminated one does until it is gone, unless it is shut down and owns the claim, which it may be waiting for.
 fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let is_placed = pod.spec.as_ref().and_then(|s| s.node_name.as_ref()).is_some_and(|node| !node.is_empty());
     let key = claim.key();
@@ -69,10 +69,10 @@ impl Reconciler for Claims {
             return Ok(Action::Done);
         };
         if step == Step::Remove {
-            // A pod that was placed a moment ago may not have been heard of: the API server knows for certain.
+            // The informer may lack a Pod that was just scheduled, so confirm with the API server.
             let all = self.client.namespaced::<Pod>(&key.namespace).list(&ListParams::default()).await?;
             if all.items.iter().any(|pod| uses(pod, &claim)) {
-                // Its end will be heard of.
+                // Its deletion will queue the claim again.
                 return Ok(Action::Done);
             }
         }

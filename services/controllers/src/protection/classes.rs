@@ -1,4 +1,4 @@
-//! VolumeAttributesClasses stay while a claim or a volume names them.
+//! Protects VolumeAttributesClasses that a claim or a volume refers to.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ struct Classes {
     volumes: Store<PersistentVolume>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (classes, claims, volumes) = (cluster.volume_classes(), cluster.all_claims(), cluster.volumes());
     let controller = cluster
@@ -36,7 +36,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// The classes of a claim: the one that is wanted, the one it has, and the one it is just getting.
+/// A claim's classes: the requested one, the current one, and the target of a modification.
 fn of_claim(claim: &PersistentVolumeClaim) -> Vec<&str> {
     let status = claim.status.as_ref();
     let wanted = claim.spec.as_ref().and_then(|s| s.volume_attributes_class_name.as_deref());
@@ -50,7 +50,7 @@ fn of_volume(volume: &PersistentVolume) -> Vec<&str> {
     name.into_iter().filter(|name| !name.is_empty()).collect()
 }
 
-/// The classes that are named no more after a change.
+/// The classes that a change no longer refers to.
 fn released<K>(change: &Change<K>, names: impl Fn(&K) -> Vec<&str>) -> Vec<ObjectKey> {
     let (before, now) = match change {
         Change::Added(_) => return Vec::new(),

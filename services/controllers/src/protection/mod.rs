@@ -1,5 +1,5 @@
-//! Storage that is in use stays: objects carry a finalizer from their beginning (admission gives it to them), and a
-//! controller a kind takes it away once they are deleted and nothing uses them any more.
+//! Protects storage objects that are in use. Admission adds a finalizer, and one controller per kind removes it from a
+//! deleted object once it is unused.
 
 pub(crate) mod claims;
 pub(crate) mod classes;
@@ -12,9 +12,9 @@ use trireme_client::{Api, Error, Known, Object, PostParams};
 /// What to do with an object's finalizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// It was made when admission did not do so.
+    /// The object was created without the admission plugin.
     Add,
-    /// It is deleted and of no use any more.
+    /// The object is deleted and unused.
     Remove,
 }
 
@@ -22,12 +22,12 @@ fn has(meta: &ObjectMeta, finalizer: &str) -> bool {
     meta.finalizers.iter().flatten().any(|one| one == finalizer)
 }
 
-/// There is something to look at: it is deleted and still has the finalizer, or the other way round.
+/// Whether it is deleted and has the finalizer, or is not deleted and lacks it.
 fn concerns(object: &impl Object, finalizer: &str) -> bool {
     object.is_deleting() == has(object.meta(), finalizer)
 }
 
-/// The planner: whether it is used is asked only where it matters.
+/// The planner. It calls `is_used` only when that matters.
 fn plan(object: &impl Object, finalizer: &str, is_used: impl FnOnce() -> bool) -> Option<Step> {
     match (concerns(object, finalizer), object.is_deleting()) {
         (true, true) => (!is_used()).then_some(Step::Remove),
@@ -36,7 +36,7 @@ fn plan(object: &impl Object, finalizer: &str, is_used: impl FnOnce() -> bool) -
     }
 }
 
-/// As it is to be written.
+/// The object to write.
 fn after<K: Object>(object: &K, finalizer: &str, step: Step) -> K {
     let mut next = object.clone();
     let all = next.meta_mut().finalizers.get_or_insert_default();
@@ -48,7 +48,7 @@ fn after<K: Object>(object: &K, finalizer: &str, step: Step) -> K {
 }
 
 async fn write<K: Known>(api: &Api<K>, object: &K, finalizer: &str, step: Step) -> Result<(), Error> {
-    // It names the version that was seen.
+    // The update is conditional on the cached version.
     match api.update(&PostParams::default(), &after(object, finalizer, step)).await {
         Err(error) if error.is_not_found() => Ok(()),
         other => other.map(drop),

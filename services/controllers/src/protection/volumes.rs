@@ -1,4 +1,4 @@
-//! PersistentVolumes stay while they are bound to a claim.
+//! Protects PersistentVolumes that are bound to a claim.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ struct Volumes {
     volumes: Store<PersistentVolume>,
 }
 
-/// The controller and its work.
+/// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let volumes = cluster.volumes();
     let controller = cluster
@@ -26,7 +26,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// Whoever binds it says so in its phase.
+/// The binder reports this in the phase.
 fn is_bound(volume: &PersistentVolume) -> bool {
     volume.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound")
 }

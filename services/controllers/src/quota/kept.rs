@@ -1,4 +1,4 @@
-//! What is kept of quotas, and of objects that are only counted.
+//! The cached forms of quotas, and of objects that are only counted.
 
 use k8s_openapi::api::core::v1::ResourceQuota;
 use serde::Deserialize;
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use trireme_client::{Kept, MetaObject, ObjectKey};
 use trireme_machinery::shard::Identity;
 
-/// A quota, and when this version of it was heard of.
+/// A quota, and when this version was received.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(from = "ResourceQuota")]
 pub(super) struct Noted {
@@ -40,7 +40,7 @@ impl Kept for Noted {
     }
 }
 
-/// An object of which it matters only that it is there.
+/// An object that is only counted.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(from = "MetaObject")]
 pub(super) struct Bare {
@@ -63,7 +63,7 @@ impl Kept for Bare {
         self.revision
     }
     fn is_deleting(&self) -> bool {
-        // Until it is gone it counts.
+        // It counts until it is gone.
         false
     }
 }

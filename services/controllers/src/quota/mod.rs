@@ -1,9 +1,9 @@
-//! ResourceQuotas: their limits, and what a namespace uses of them, counted anew when something changed that they count.
+//! Recomputes the usage of ResourceQuotas when a counted object changes.
 //!
-//! The API server charges a write before it is stored, in the quota's status. So what was charged may not be there yet when it is
-//! counted, or never come: usage is given back only when the quota was left alone for a moment.
+//! The API server charges a write to the quota's status before storing it, so a charged object may not exist yet, or ever.
+//! Usage is therefore lowered only after the quota has been unchanged for a moment.
 //!
-//! The controller reads what quotas name ([`sources`]); when one names something else, it begins anew with that too.
+//! The controller watches the resources that quotas name ([`sources`]), and restarts when they name a new one.
 
 mod kept;
 mod plan;
@@ -30,11 +30,11 @@ use kept::Noted;
 use sources::Sources;
 
 const NAME: &str = "resourcequota";
-/// So long a write may be under way after it was charged.
+/// How long a write may be in flight after it was charged.
 const UNDER_WAY: Duration = Duration::from_millis(500);
-/// Where there is never such a pause, usage is given back after this time all the same.
+/// Under continuous writes, usage is lowered after this time anyway.
 const LONGEST: Duration = Duration::from_secs(5);
-/// A resource that cannot be listed is waited for so long.
+/// How long to wait for a resource that cannot be listed.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs until dropped.
@@ -78,7 +78,7 @@ struct Quotas {
     quotas: Store<Noted>,
     sources: Sources,
     clock: Clock,
-    /// Since when quotas wait for a pause.
+    /// Since when each quota has been waiting for a pause in writes.
     waiting: Mutex<HashMap<ObjectKey, Instant>>,
 }
 
@@ -106,7 +106,7 @@ impl Reconciler for Quotas {
             return Ok(Action::Done);
         };
         if !self.sources.know(&noted) {
-            // The controller is about to begin anew.
+            // The controller is about to restart.
             return Ok(Action::Done);
         }
         let pause = self.pause(key, &noted);
@@ -116,7 +116,7 @@ impl Reconciler for Quotas {
         }
         let counted = self.count(&noted).map_err(ReconcileError::other)?;
         if let Some(status) = plan::status(&noted.quota, &counted, pause.is_some()) {
-            // It names the version that was seen.
+            // The update is conditional on the cached version.
             let updated = ResourceQuota { status: Some(status), ..noted.quota.clone() };
             let api = self.client.namespaced::<ResourceQuota>(&key.namespace);
             api.update_status(&PostParams::default(), &updated).await?;
@@ -126,7 +126,7 @@ impl Reconciler for Quotas {
 }
 
 impl Quotas {
-    /// How long to wait until what was charged last is there or will not come.
+    /// How long until the last charged write has either appeared or failed.
     fn pause(&self, key: &ObjectKey, noted: &Noted) -> Option<Duration> {
         let left = UNDER_WAY.checked_sub(noted.at.elapsed()).filter(|left| !left.is_zero());
         let mut waiting = self.waiting.lock();
@@ -137,11 +137,11 @@ impl Quotas {
         waits
     }
 
-    /// What is used now of each limit that can be counted.
+    /// The current usage of each limit that can be counted.
     fn count(&self, noted: &Noted) -> Result<Resources, serde_json::Error> {
         let quota = serde_json::to_value(&noted.quota)?;
         let (mut used, mut unknown) = (Resources::new(), Vec::new());
-        // Others' quotas have more followed than this one counts.
+        // Other quotas may have added sources that this one does not name.
         let is_named = |evaluator: &Evaluator| noted.limits().any(|limit| evaluator.looks_at(limit));
         for source in self.sources.iter().filter(|source| is_named(source.evaluator())) {
             match source.used(&quota, noted.identity().namespace, self) {

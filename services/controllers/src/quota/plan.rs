@@ -1,4 +1,4 @@
-//! What the status of a quota should say. Pure.
+//! Computes a quota's status. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +18,15 @@ fn hard(quota: &ResourceQuota) -> Option<&Amounts> {
     quota.spec.as_ref()?.hard.as_ref()
 }
 
-/// The status tells all limits as they are, and how much is used of each.
+/// Whether the status has all current limits, and a usage for each.
 pub(super) fn is_complete(quota: &ResourceQuota) -> bool {
     let (hard, status) = (read(hard(quota)), quota.status.clone().unwrap_or_default());
     let used = read(status.used.as_ref());
     hard == read(status.hard.as_ref()) && hard.keys().all(|limit| used.contains_key(limit))
 }
 
-/// The status that the quota should have; `None` when it has it. Limits that could not be counted now keep what was known of
-/// them. Where writes may be under way that were charged and cannot be seen yet, nothing is given back.
+/// The quota's new status, or `None` if it is unchanged. Limits that could not be counted keep their usage. While
+/// charged writes may be in flight, usage is not lowered.
 pub(super) fn status(quota: &ResourceQuota, counted: &Resources, under_way: bool) -> Option<ResourceQuotaStatus> {
     let (hard, old) = (hard(quota), quota.status.clone().unwrap_or_default());
     let known = read(old.used.as_ref());

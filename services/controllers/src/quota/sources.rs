@@ -1,5 +1,5 @@
-//! The objects that quotas count. Only what a quota of the worker's shards has named is followed; other controllers' informers
-//! are shared, and where the number alone counts no more is kept than that an object is there.
+//! The informers of the counted objects. Only resources that a quota in this worker's shards names are watched. Existing
+//! informers are shared, and for a plain count only the object's existence is cached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,25 +21,25 @@ use crate::cluster::Cluster;
 use crate::common::{pods, served};
 use crate::slim::Pod;
 
-/// How often the server is asked whether it still has what quotas name, and has more of it.
+/// The discovery interval for the resources that quotas name.
 const DISCOVERY: Duration = Duration::from_secs(30);
 
 /// The objects of a resource.
 pub(super) trait Source: Send + Sync {
     fn resource(&self) -> &ApiResource;
     fn evaluator(&self) -> &Evaluator;
-    /// The controller with the quotas woken that count an object when it comes, goes or costs something else.
+    /// Makes the controller queue the quotas that count an object when that is added or deleted, or its usage changes.
     fn wake(&self, controller: Controller, quotas: &Store<Noted>) -> Controller;
-    /// What the objects of a namespace come to; `None` while they are not known.
+    /// The usage of a namespace's objects, or `None` until they have synced.
     fn used(&self, quota: &Value, namespace: &str, around: &dyn Surroundings) -> Option<Resources>;
 }
 
 struct Followed<K> {
     evaluator: Evaluator,
     informer: Informer<K>,
-    /// An object as the rules see it.
+    /// Converts an object for the evaluator.
     show: fn(&K) -> Value,
-    /// Whether it may cost something else after a change.
+    /// Whether a change may affect its usage.
     matters: fn(&K, &K) -> bool,
 }
 
@@ -72,19 +72,19 @@ impl<K: Kept> Source for Followed<K> {
     }
 }
 
-/// See the module.
+/// The informers of the resources that quotas count.
 #[derive(Clone, Default)]
 pub(super) struct Sources {
-    /// What quotas had named when these were looked for. What none names any more stays: others will name it again.
+    /// The resources that quotas have named. They are never removed, since another quota will probably name them.
     wanted: BTreeSet<GroupResource>,
-    /// What the server had then.
+    /// The discovery result at that time.
     served: Arc<[Served]>,
     followed: BTreeMap<GroupResource, Arc<dyn Source>>,
-    /// Where claims of devices are counted.
+    /// Set if ResourceClaims are counted.
     pub(super) devices: Option<Devices>,
 }
 
-/// What tells the cost of devices.
+/// The informers that device usage depends on.
 #[derive(Clone)]
 pub(super) struct Devices {
     pub(super) classes: Informer<DeviceClass>,
@@ -94,7 +94,7 @@ pub(super) struct Devices {
 // === impl Sources ===
 
 impl Sources {
-    /// Those that quotas name now.
+    /// The sources for the resources that quotas name now.
     pub(super) async fn renewed(&self, cluster: &Cluster, quotas: &Informer<Noted>) -> Self {
         let mut wanted = self.wanted.clone();
         wanted.extend(quotas.store().list().iter().flat_map(|quota| named(quota)));
@@ -116,17 +116,17 @@ impl Sources {
         Self { wanted, served: served.into(), followed, devices }
     }
 
-    /// Each of them.
+    /// All sources.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<dyn Source>> {
         self.followed.values()
     }
 
-    /// Everything that the quota names was looked for.
+    /// Whether every resource that the quota names has been looked up.
     pub(super) fn know(&self, quota: &Noted) -> bool {
         named(quota).all(|resource| self.wanted.contains(&resource))
     }
 
-    /// Waits until a quota names more, or the server has something else of what they name.
+    /// Waits until a quota names a new resource, or discovery changes for a named one.
     pub(super) async fn outgrown(&self, client: &Client, quotas: &Informer<Noted>) {
         let named = async {
             let mut changes = quotas.subscribe();
@@ -180,7 +180,7 @@ fn built_in(name: &GroupResource) -> Option<ApiResource> {
     known.into_iter().find(|resource| resource.group == name.group && resource.plural == name.resource)
 }
 
-/// The resource of a name, if its objects lie in namespaces and can be followed.
+/// The resource of this name, if it is namespaced and can be watched.
 fn find(name: &GroupResource, served: &[Served]) -> Option<ApiResource> {
     let is_meant = |served: &&Served| {
         let resource = &served.resource;
@@ -223,7 +223,7 @@ fn follow(
     Some(source)
 }
 
-/// Objects of which only the number counts.
+/// A source whose objects are only counted.
 fn counted<K: Kept>(evaluator: Evaluator, informer: Informer<K>) -> Arc<dyn Source> {
     Arc::new(Followed { evaluator, informer, show: |_| Value::Null, matters: |_, _| false })
 }
@@ -232,7 +232,7 @@ fn show<K: Serialize>(object: &K) -> Value {
     crate::common::hash::without_empty(serde_json::to_value(object).unwrap_or_default())
 }
 
-/// Whether a pod has ended, got a deadline, or was resized.
+/// Whether a Pod has terminated, got a deadline, or was resized.
 fn pod_matters(old: &Pod, new: &Pod) -> bool {
     let ends = |pod: &Pod| {
         (pods::is_finished(pod), pod.spec.as_ref().is_some_and(|spec| spec.active_deadline_seconds.is_some()))
@@ -240,7 +240,7 @@ fn pod_matters(old: &Pod, new: &Pod) -> bool {
     ends(old) != ends(new) || amounts(old) != amounts(new)
 }
 
-/// What a pod asks for as a whole, and what its containers ask for and have.
+/// The Pod's own resources, and its containers' requested and allocated ones.
 fn amounts(pod: &Pod) -> Vec<Option<&k8s_openapi::api::core::v1::ResourceRequirements>> {
     let (spec, status) = (pod.spec.iter(), pod.status.iter());
     let whole = pod.spec.iter().map(|s| s.resources.as_ref());

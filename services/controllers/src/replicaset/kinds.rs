@@ -1,5 +1,4 @@
-//! The kinds that keep so many pods. The rules are those of ReplicaSets; a ReplicationController is looked at as one, as
-//! upstream does.
+//! Adapts ReplicationControllers to the ReplicaSet controller, as upstream does.
 
 use std::borrow::Cow;
 
@@ -14,20 +13,20 @@ use trireme_machinery::labels::Selector;
 use crate::cluster::Cluster;
 use crate::common::selector;
 
-/// A kind whose objects keep as many pods of a template as wanted.
+/// A kind that maintains a number of Pods from a template.
 pub(crate) trait Replicated: Known {
     /// The controller's name.
     const NAME: &'static str;
-    /// Whom its events name.
+    /// The source of its events.
     const COMPONENT: &'static str;
-    /// Its status says how many pods are still ending.
+    /// Whether its status counts terminating Pods.
     const COUNTS_TERMINATING: bool;
 
-    /// Where its objects are.
+    /// Its informer.
     fn informer(cluster: &Cluster) -> Informer<Self>;
-    /// Which pods it takes for its own.
+    /// Its Pod selector.
     fn selector(&self) -> Selector;
-    /// The object as the rules know it.
+    /// The object as a ReplicaSet.
     fn as_set(&self) -> Cow<'_, ReplicaSet>;
     /// The object with another status.
     fn with_status(&self, status: ReplicaSetStatus) -> Self;

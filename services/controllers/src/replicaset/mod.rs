@@ -1,4 +1,4 @@
-//! ReplicaSets and ReplicationControllers: as many pods of a template as wanted.
+//! Maintains the replicas of ReplicaSets and ReplicationControllers.
 
 mod kinds;
 mod plan;
@@ -14,7 +14,7 @@ use crate::common::{adopt, owner, pods};
 use crate::slim::Pod;
 use kinds::Replicated;
 
-/// When to look again at a set whose first pods were made, should nothing be heard of them.
+/// When to check a set again if its first Pods never appear in the informer.
 const UNSEEN: Duration = Duration::from_secs(10);
 
 struct Replicas<K> {
@@ -24,7 +24,7 @@ struct Replicas<K> {
     clock: Clock,
 }
 
-/// The controller of a kind and its work.
+/// Builds the controller and the reconciler of a kind.
 pub(crate) fn controller<K: Replicated>(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let maker = PodMaker { client: cluster.client.clone(), events: cluster.events(K::COMPONENT) };
     let (sets, pods) = (K::informer(cluster), cluster.pods());
@@ -53,7 +53,7 @@ impl<K: Replicated> Reconciler for Replicas<K> {
         let now = self.clock.now();
         let plan = plan::plan(&set, &active, &self.related(&*object), now);
         let template = set.spec.template.clone().unwrap_or_default();
-        // A set that has changed meanwhile has woken its key again.
+        // A set that has changed meanwhile is already queued again.
         let is_wanted = || {
             let latest = self.sets.get(key);
             latest.is_some_and(|set| set.uid() == object.uid() && set.meta().generation == object.meta().generation)
@@ -65,7 +65,7 @@ impl<K: Replicated> Reconciler for Replicas<K> {
         .await;
         let failure = managed.as_ref().err().map(ToString::to_string);
         if first && plan.create > 0 && failure.is_none() {
-            // The new pods wake this key: what is counted then is worth writing, that there were none is not.
+            // The new Pods will queue this key, and only that status is worth writing.
             return Ok(Action::RequeueAfter(UNSEEN));
         }
         if let Some(status) = plan::status(&set, &active, terminating, failure.as_deref(), self.clock.now_seconds()) {
@@ -78,7 +78,7 @@ impl<K: Replicated> Reconciler for Replicas<K> {
 }
 
 impl<K: Replicated> Replicas<K> {
-    /// The pods of every set with the same owner: a rollout's old and new sets are judged together.
+    /// The Pods of all sets with the same owner, so that a rollout's old and new sets are ranked together.
     fn related(&self, set: &K) -> Vec<Arc<Pod>> {
         // As in Kubernetes, a set without an owner has none, so its scale-down ignores how Pods are spread over nodes.
         let Some(reference) = owner::controller_of(set.meta()) else { return Vec::new() };

@@ -1,4 +1,4 @@
-//! What a ReplicaSet needs: more pods, fewer pods, another status. Pure.
+//! Decides which Pods to create or delete, and computes the status. No I/O.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,16 +13,16 @@ use crate::common::rank;
 use crate::common::{conditions::count, pods};
 use crate::slim::Pod;
 
-/// At most so many pods are made or deleted in a round.
+/// The most Pods that one reconciliation creates or deletes.
 const BURST: usize = 500;
 const REPLICA_FAILURE: &str = "ReplicaFailure";
 
-/// What is to be done about the number of pods.
+/// The Pods to create or delete.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
-    /// So many pods are missing.
+    /// The number of missing Pods.
     pub(crate) create: usize,
-    /// These are too many.
+    /// The excess Pods.
     pub(crate) delete: Vec<Arc<Pod>>,
 }
 
@@ -53,8 +53,8 @@ fn min_ready_seconds(set: &ReplicaSet) -> i32 {
     set.spec.min_ready_seconds.unwrap_or(0)
 }
 
-/// The status that the set should have; `None` when it has it. `terminating` is told only where there is a place for it, and
-/// `failure` says why pods could not be made or deleted.
+/// The set's new status, or `None` if it is unchanged. `terminating` is reported only for kinds with that field, and
+/// `failure` is why Pods could not be created or deleted.
 pub(crate) fn status(
     set: &ReplicaSet,
     active: &[Arc<Pod>],

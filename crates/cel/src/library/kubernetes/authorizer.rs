@@ -1,7 +1,7 @@
-//! What someone may do: `authorizer.group('apps').resource('deployments').namespace('web').check('create').allowed()`.
+//! Authorization checks: `authorizer.group('apps').resource('deployments').namespace('web').check('create').allowed()`.
 //!
-//! Whoever evaluates an expression gives it an [`Authorizer`] that answers for the user who sent the request, as the value that
-//! [`authorizer`] makes, and beside it [`resource_check`] about what the request itself is for.
+//! The caller supplies an [`Authorizer`] for the request's user through [`authorizer`], and the request's own resource
+//! through [`resource_check`].
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Forms of names and texts: `format.dns1123Label().validate(name)` says what is wrong with a name.
+//! Named formats: `format.dns1123Label().validate(name)` returns the errors of a name.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! Addresses of the web as Go reads them: `url('https://example.com:80/a').getHost()`.
+//! URLs, parsed as in Go: `url('https://example.com:80/a').getHost()`.
 
 use std::collections::BTreeMap;
 

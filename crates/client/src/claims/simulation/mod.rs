@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use world::Outcome;
 
-/// How many seeds there are without being asked for more.
+/// The default number of seeds.
 const SEEDS: u64 = 1_000;
 
 fn from_env(name: &str) -> Option<u64> {
@@ -58,7 +58,7 @@ fn the_laws_hold_for_every_seed() {
     });
     let all = all.into_inner();
     assert_eq!(all.broken, None, "TRIREME_SEED runs one seed alone");
-    // Else nothing was tried.
+    // Otherwise the simulation tested nothing.
     assert!(all.written > 0, "{all:?}");
     assert!(seeds.end - seeds.start < 100 || all.refused > 0, "{all:?}");
 }

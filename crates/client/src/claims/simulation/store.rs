@@ -19,9 +19,9 @@ use crate::error::Error;
 pub(super) struct Store {
     revision: i64,
     pub(super) sight: GroupSnapshot,
-    /// Of each key the epoch in which it was written last, and the piece of work.
+    /// For each key, the epoch and the operation of its last write.
     keys: BTreeMap<usize, (i64, u64)>,
-    /// Whether fences are checked. They are.
+    /// Whether fences are checked. Only a test of the simulation itself turns them off.
     fenced: bool,
     pub(super) refused: usize,
     pub(super) written: usize,
@@ -58,7 +58,7 @@ impl Store {
         }
     }
 
-    /// The revision of a shard's claim record.
+    /// The revision of a shard's lease record.
     pub(super) fn epoch(&self, shard: u32) -> i64 {
         self.sight.claims.get(&shard).map_or(0, |claim| claim.epoch)
     }
@@ -102,7 +102,7 @@ impl Store {
                 let wrong = if claim != *epoch || last > *epoch {
                     Some(format!("after {last}, while the claim of shard {shard} is at {claim}"))
                 } else {
-                    // What was cut off may still be on its way.
+                    // An aborted write may still be in flight.
                     (last == *epoch && after > *work).then(|| format!("by work {work} after {after}"))
                 };
                 if let Some(wrong) = wrong {
@@ -116,7 +116,7 @@ impl Store {
     }
 }
 
-/// A worker's way to the store. In rough weather what is sent gets lost, late or doubled, and so do the answers.
+/// A worker's connection to the store. While it is faulty, requests and responses are lost, delayed or duplicated.
 #[derive(Debug, Clone)]
 pub(super) struct Line {
     pub(super) store: Arc<Mutex<Store>>,
@@ -125,7 +125,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// What a way takes at most in rough weather.
+    /// The longest one-way delay of a faulty connection.
     pub(super) const ROUGH: Duration = Duration::from_millis(1500);
 
     fn delay(&self, most: Duration) -> Duration {
@@ -155,7 +155,7 @@ impl Line {
 
     async fn ask(&self, ask: Ask) -> Result<i64, Error> {
         if *self.rough.lock() && self.random.lock().random_bool(0.2) {
-            // It arrives once more, whenever that is, whatever became of who asked.
+            // A duplicate arrives later, whatever has happened to its sender.
             let (late, store, ask) = (self.delay(Self::ROUGH * 10), self.store.clone(), ask.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(late).await;
@@ -165,7 +165,7 @@ impl Line {
         self.carry(|store| store.apply(&ask)).await?
     }
 
-    /// A controller writes a key. Once sent, that arrives although nobody waits for it any more.
+    /// A controller's write of a key. Once sent, it arrives even if the caller has stopped waiting.
     pub(super) async fn write(&self, key: usize, hold: &Hold, work: u64) -> Result<(), Error> {
         let ask = Ask::Write { key, shard: hold.shard(), epoch: hold.epoch(), work };
         let line = self.clone();

@@ -19,16 +19,16 @@ use super::store::{Line, Store};
 use crate::claims::actor::Actor;
 use crate::claims::{Settings, ShardLease};
 
-/// As long as by default.
+/// The default lease duration.
 const DURATION: Duration = Duration::from_secs(10);
-/// What a shard may be left out beyond the claim's duration.
+/// How long a shard may be unowned beyond the lease duration.
 const SLACK: Duration = Duration::from_secs(2);
-/// How often somebody looks whether it is.
+/// How often ownership is sampled.
 const SAMPLE: Duration = Duration::from_millis(250);
 const KEYS: usize = 24;
 const WORKERS: usize = 5;
 
-/// What stops a process in its tracks, and lets it go on as if nothing had been.
+/// Freezes and resumes a process without its noticing.
 #[derive(Debug, Clone, Default)]
 struct FreezeSwitch(Arc<Mutex<(bool, Option<Waker>)>>);
 
@@ -73,7 +73,7 @@ struct Worker {
     frost: FreezeSwitch,
     shutdown: CancellationToken,
     process: JoinHandle<()>,
-    /// Since when nothing is wrong with it.
+    /// Since when it has been healthy.
     well_since: Instant,
 }
 
@@ -98,12 +98,12 @@ impl Worker {
     }
 }
 
-/// What controllers do: they write keys where they may.
+/// Simulates controllers, which write keys in the held shards.
 async fn work(claim: ShardLease, line: Line) {
     for work in 1.. {
         let (pause, key, effort) = {
             let mut random = line.random.lock();
-            // Some take longer than a shard on its way is waited for.
+            // Some operations outlast a handover's timeout.
             let effort = if random.random_bool(0.1) { 4000 } else { 20 };
             (random.random_range(100..1500), random.random_range(0..KEYS), random.random_range(0..effort))
         };
@@ -124,7 +124,7 @@ async fn work(claim: ShardLease, line: Line) {
     }
 }
 
-/// What became of a world.
+/// The result of a simulation.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) broken: Option<String>,
@@ -147,15 +147,15 @@ struct World {
     shards: u32,
     workers: Vec<Worker>,
     started: usize,
-    /// By shard, when it was looked after last.
+    /// When each shard last had a live holder.
     cared: BTreeMap<u32, ShardObservation>,
     broken: Option<String>,
     born: Instant,
-    /// Whether it prints what happens.
+    /// Whether to print the events.
     told: bool,
 }
 
-/// Tells what happens, if that was asked for.
+/// Prints an event, if that is enabled.
 macro_rules! tell {
     ($world:expr, $($text:tt)*) => {
         if $world.told {
@@ -164,7 +164,7 @@ macro_rules! tell {
     };
 }
 
-/// Lets a world live: trouble first, then peace, in which everything has to come in order.
+/// Runs a simulation: a period of faults, and then one without, in which everything must converge.
 pub(super) async fn live(seed: u64, fenced: bool, told: bool) -> Outcome {
     let store = Arc::new(Mutex::new(Store::new(fenced)));
     let mut random = StdRng::seed_from_u64(seed);
@@ -189,7 +189,7 @@ pub(super) async fn live(seed: u64, fenced: bool, told: bool) -> Outcome {
         world.watch(Duration::from_millis(pause)).await;
     }
     world.calm();
-    // Who was frozen is found silent, and then the shards move one by one.
+    // A frozen worker must expire first, and then the shards move one by one.
     world.watch(DURATION * 2 + SLACK + SAMPLE * shards * 4).await;
     world.settled();
     world.end().await
@@ -207,7 +207,7 @@ impl World {
         tell!(self, "w_{} starts", self.started);
     }
 
-    /// Something happens to somebody.
+    /// Injects a random fault.
     fn trouble(&mut self) {
         let what = self.chance(0..10);
         if self.workers.is_empty() || what < 3 && self.workers.len() < WORKERS {
@@ -224,7 +224,7 @@ impl World {
                 *rough = !*rough;
             }
             7 => {
-                // It ends in order, while the others go on; frozen it would never.
+                // It shuts down gracefully, which a frozen worker could not.
                 worker.frost.set(false);
                 worker.shutdown.cancel();
             }
@@ -246,7 +246,7 @@ impl World {
         }
     }
 
-    /// Time passes.
+    /// Advances time while checking the invariants.
     async fn watch(&mut self, time: Duration) {
         let until = Instant::now() + time;
         while Instant::now() < until && self.broken.is_none() {
@@ -255,12 +255,12 @@ impl World {
         }
     }
 
-    /// Whether each shard is looked after, or not left out for too long where somebody could.
+    /// Checks that no shard has been unowned for too long while a healthy worker exists.
     fn look(&mut self) {
         let now = Instant::now();
         self.workers.retain(|worker| !worker.process.is_finished());
         for worker in self.workers.iter_mut().filter(|worker| !worker.is_well()) {
-            // Until the last call that met rough weather is over.
+            // Until the last call on the faulty connection has finished.
             worker.well_since = if *worker.line.rough.lock() { now + Line::ROUGH * 2 } else { now };
         }
         let limit = DURATION + SLACK + SAMPLE;
@@ -274,7 +274,7 @@ impl World {
                 tell!(self, "shard {shard} is {holder}'s in epoch {epoch}");
             }
             let holds = |worker: &Worker| !worker.frost.is_on() && worker.claim.holdings().goes_on(shard, epoch);
-            // Signs of life of a worker in trouble may arrive when it is over with it: the others can't know.
+            // A failed worker's renewals may arrive late, and the others cannot tell.
             let lives = sign > cared.sign && !self.workers.iter().any(|w| w.claim.identity() == holder && w.is_well());
             if cared.epoch != epoch || lives || self.workers.iter().any(holds) {
                 cared.last = now;
@@ -285,7 +285,7 @@ impl World {
         }
     }
 
-    /// Everything is held, and by all alike.
+    /// Checks that all shards are held, and evenly.
     fn settled(&mut self) {
         if self.broken.is_some() {
             return;

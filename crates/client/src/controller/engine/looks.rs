@@ -11,7 +11,7 @@ use crate::key::ObjectKey;
 use crate::wake::Wakes;
 
 impl Shared {
-    /// Waits until everything that the reconciler reads of a shard is as new as its claim, or its patience is at an end.
+    /// Waits until all informers have reached the shard's epoch, or the sync timeout has passed.
     pub(super) async fn fresh(&self, (shard, epoch): (u32, i64)) -> (u32, i64) {
         let fresh = join_all(self.sources.iter().map(|source| source.fresh(&self.scope, shard, epoch)));
         if !self.within_sync_timeout(fresh).await {
@@ -20,7 +20,7 @@ impl Shared {
         (shard, epoch)
     }
 
-    /// Waits no longer than the controller may; false: in vain.
+    /// Applies the sync timeout. Returns false if it passed.
     pub(super) async fn within_sync_timeout<T>(&self, wait: impl Future<Output = T>) -> bool {
         match self.patience {
             Some(patience) => tokio::time::timeout(patience, wait).await.is_ok(),
@@ -31,13 +31,13 @@ impl Shared {
         }
     }
 
-    /// Those of the sources that a shard's work begins without.
+    /// The sources that had not synced when work in the shard began.
     pub(super) fn late(&self, (shard, epoch): (u32, i64)) -> Vec<usize> {
         let is_late = |at: &usize| self.sources[*at].fresh(&self.scope, shard, epoch).now_or_never().is_none();
         (0..self.sources.len()).filter(is_late).collect()
     }
 
-    /// Looks at them as they come.
+    /// Queues their keys when they sync.
     pub(super) async fn follow_up(self: Arc<Self>, (shard, epoch): (u32, i64), late: Vec<usize>) {
         let Some(term) = self.terms.at(shard).filter(|term| term.epoch == epoch) else { return };
         let is_meant = |key: &ObjectKey| self.terms.shard_of(key) == shard;
@@ -48,7 +48,7 @@ impl Shared {
         term.ended.run_until_cancelled(join_all(looks)).await;
     }
 
-    /// Wakes the keys that are meant, each with the cause of what it comes from.
+    /// Queues the matching keys, each with the cause of its object.
     pub(super) fn wake_all(&self, is_meant: &dyn Fn(&ObjectKey) -> bool) {
         for source in &self.sources {
             source.each(&self.scope, is_meant, &|key, wakes| self.terms.wake(key, wakes));
@@ -58,7 +58,7 @@ impl Shared {
         }
     }
 
-    /// Wakes every key whenever the informers were so far ahead that some of what happened was not heard of.
+    /// Queues every key whenever events were missed.
     pub(super) async fn catch_up(self: Arc<Self>) {
         loop {
             self.terms.missed.notified().await;
@@ -67,7 +67,7 @@ impl Shared {
         }
     }
 
-    /// Wakes every key from time to time.
+    /// Queues every key periodically.
     pub(super) async fn resync(self: Arc<Self>, period: Duration) {
         loop {
             tokio::time::sleep(period).await;

@@ -1,4 +1,4 @@
-//! What a schema says of the types and sizes of values: the first decides whether a rule fits, the second what it may cost.
+//! Derives CEL types and size bounds from a schema, for type checking and cost estimation.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

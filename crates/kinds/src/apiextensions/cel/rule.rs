@@ -1,4 +1,4 @@
-//! Rules, read and checked.
+//! Compiled validation rules.
 
 use trireme_cel::{Env, Expression, Type};
 

@@ -1,8 +1,8 @@
-//! Whether an object keeps the rules of its definition: `x-kubernetes-validations`
+//! Evaluates `x-kubernetes-validations`
 //! ([rules](https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-rules)).
 //!
-//! All rules of a request share one budget. What an update leaves as it was is not held against it: its broken rules are
-//! warnings, unless they compare with the old value.
+//! All rules of a request share one cost budget. A violation in a value that an update leaves unchanged is only a warning,
+//! unless the rule refers to the old value.
 
 use std::collections::BTreeMap;
 

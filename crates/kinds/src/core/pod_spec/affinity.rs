@@ -1,4 +1,4 @@
-//! What is wrong with where a Pod wants to run: affinities, spread, tolerations.
+//! Validates affinities, topology spread constraints and tolerations.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! What is wrong with annotations that mean something for a Pod's spec (upstream's `ValidatePodSpecificAnnotations`).
+//! Validates annotations that mean something for a Pod's spec (upstream's `ValidatePodSpecificAnnotations`).
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! What is wrong with containers: those of the Pod, those that run before, and those that join later.
+//! Validates regular, init and ephemeral containers.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! What is wrong with the environment of a container.
+//! Validates the environment of a container.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;

@@ -1,15 +1,4 @@
-//! What is wrong with a Pod's spec, in a Pod or in the template of a workload.
-//!
-//! Each module knows only those below it:
-//!
-//! | module | concern |
-//! |---|---|
-//! | here | the spec as a whole |
-//! | [`containers`] | containers, and which of them go together |
-//! | [`annotations`] | annotations that mean something for the spec |
-//! | [`volumes`] | volumes and mounts |
-//! | [`env`], [`probes`], [`security`], [`resources`], [`affinity`] | one part of a container or of the spec each |
-//! | [`shared`], [`paths`] | what the parts have in common |
+//! Validates a Pod's spec, in a Pod or in a workload's template.
 
 mod affinity;
 mod annotations;

@@ -1,4 +1,4 @@
-//! What is wrong with paths inside of volumes and containers.
+//! Validates paths inside of volumes and containers.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;

@@ -1,4 +1,4 @@
-//! What is wrong with probes and hooks of a container.
+//! Validates probes and hooks of a container.
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

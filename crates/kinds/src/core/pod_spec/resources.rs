@@ -1,4 +1,4 @@
-//! What is wrong with requests and limits.
+//! Validates requests and limits.
 
 use serde_json::json;
 use trireme_machinery::field::{self, ErrorList};

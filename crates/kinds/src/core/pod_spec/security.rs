@@ -1,4 +1,4 @@
-//! What is wrong with security contexts, of a Pod and of its containers, on Linux and on Windows.
+//! Validates security contexts, of a Pod and of its containers, on Linux and on Windows.
 
 use std::collections::HashSet;
 

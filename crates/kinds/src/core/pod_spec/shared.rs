@@ -1,4 +1,4 @@
-//! What the parts of a spec have in common.
+//! Checks that several parts of a spec share.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! What the two subresources that change a Pod's containers may change: `ephemeralcontainers` and `resize`.
+//! Validates updates through the `ephemeralcontainers` and `resize` subresources.
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

@@ -1,4 +1,4 @@
-//! What may change of a Pod: in an update, in its status, and in the two subresources that change its containers.
+//! Validates updates of a Pod and its subresources.
 
 mod containers;
 mod reported;

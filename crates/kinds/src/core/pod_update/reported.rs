@@ -1,4 +1,4 @@
-//! What a Pod's status reports of claims, devices and users has to fit its spec (upstream's `ValidatePodStatusUpdate`).
+//! Validates a Pod's status of claims, devices and users against its spec (upstream's `ValidatePodStatusUpdate`).
 
 use std::collections::{HashMap, HashSet};
 

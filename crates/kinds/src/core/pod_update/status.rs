@@ -1,4 +1,4 @@
-//! What may change of a Pod's status.
+//! Validates updates of a Pod's status.
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};

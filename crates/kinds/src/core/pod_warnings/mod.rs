@@ -1,4 +1,4 @@
-//! What clients are warned of in a Pod or a template of Pods: it is accepted, and hardly what they want.
+//! Warnings about Pods and Pod templates that are valid but probably wrong.
 
 mod ports;
 mod volumes;

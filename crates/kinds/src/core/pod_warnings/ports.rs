@@ -1,4 +1,4 @@
-//! Ports of a Pod's containers that stand in each other's way.
+//! Warns about conflicting container ports.
 
 use crate::check::Node;
 

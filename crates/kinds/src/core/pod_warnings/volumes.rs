@@ -1,4 +1,4 @@
-//! Volumes that no longer work, and files of a volume that lie in each other's way.
+//! Warns about removed volume types and overlapping paths.
 
 use trireme_machinery::go;
 

@@ -1,4 +1,4 @@
-//! What is wrong with claims, those of an ephemeral volume among them.
+//! Validates claims, those of an ephemeral volume among them.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;

@@ -1,4 +1,4 @@
-//! What is wrong with iSCSI volumes.
+//! Validates iSCSI volumes.
 
 use std::sync::LazyLock;
 

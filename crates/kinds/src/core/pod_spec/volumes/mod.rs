@@ -1,14 +1,4 @@
-//! What is wrong with volumes: where they come from, and how containers mount them.
-//!
-//! | module | concern |
-//! |---|---|
-//! | here | the volumes of a Pod |
-//! | [`persistent`] | the source of a PersistentVolume |
-//! | [`storage`], [`iscsi`] | storage that both can come from |
-//! | [`projected`] | what the kubelet writes itself |
-//! | [`claim`] | claims |
-//! | [`mounts`] | where a container sees them |
-//! | [`types`] | the types of volumes |
+//! Validates volume sources and mounts.
 
 mod claim;
 mod iscsi;

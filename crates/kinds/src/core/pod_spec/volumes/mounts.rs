@@ -1,4 +1,4 @@
-//! What is wrong with how a container mounts volumes.
+//! Validates a container's volume mounts.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! What is wrong with the source of a PersistentVolume.
+//! Validates the source of a PersistentVolume.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;

@@ -1,4 +1,4 @@
-//! What is wrong with volumes that the kubelet writes: keys of ConfigMaps and Secrets, fields of the Pod, tokens, bundles
+//! Validates volumes that the kubelet writes: keys of ConfigMaps and Secrets, fields of the Pod, tokens, bundles
 //! and certificates.
 
 use trireme_machinery::field::{self, ErrorList};

@@ -1,4 +1,4 @@
-//! What is wrong with the sources that a Pod's volume and a PersistentVolume have alike.
+//! Validates the sources that a Pod's volume and a PersistentVolume have alike.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
