@@ -195,10 +195,17 @@ async fn each_volume_succeeds_or_fails_alone() {
     manager.refresh(&pod).await.unwrap();
     fixture.reports("MountVolume.SetUp failed for volume \"late\" : configmap \"m\" not found").await;
 
+    let empty_dir = async {
+        while !manager.mounted().await.unwrap()["u"].contains_key("works") {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), empty_dir).await.unwrap();
+
     // The retry needs no further request, and wakes the worker.
-    eventually("the emptyDir", || fixture.api.woken.lock().len() == 1).await;
+    fixture.api.woken.lock().clear();
     fixture.put("configmap/m", json!({"data": {"a": "1"}}));
-    eventually("the retry", || fixture.api.woken.lock().len() == 2).await;
+    eventually("the retry", || fixture.api.woken.lock().len() == 1).await;
     assert_eq!(manager.all(&pod).await.unwrap_err().to_string(), "unmounted volumes=[hangs]");
 
     manager.tear_down("u").await.unwrap();
