@@ -135,8 +135,7 @@ impl Engine {
 impl Drop for Engine {
     fn drop(&mut self) {
         let asked = Command::new("kill").arg(self.first()).status();
-        let deadline =
-            Instant::now() + if asked.is_ok_and(|asked| asked.success()) { TIMEOUT } else { Duration::ZERO };
+        let deadline = Instant::now() + if asked.is_ok_and(|asked| asked.success()) { TIMEOUT } else { Duration::ZERO };
         while matches!(self.process.try_wait(), Ok(None)) {
             if Instant::now() >= deadline {
                 // Nothing better can be done with a failure here.
