@@ -161,7 +161,7 @@ conf_dir = "{cni}"
     pub(crate) async fn port(&self) -> u16 {
         until("the kubelet serves", 20, || async {
             let log = self.kubelet_log();
-            let line = log.lines().rev().find(|line| line.contains("serving"))?.to_owned();
+            let line = log.lines().rev().find(|line| line.contains("serving") && line.contains("port="))?.to_owned();
             line.split("port=").nth(1)?.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
         })
         .await
