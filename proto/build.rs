@@ -1,4 +1,4 @@
-//! Compiles every `.proto` file of this folder with protox (no protoc on the machine).
+//! Compiles every `.proto` file in this directory with protox, so that protoc is not needed.
 use std::path::{Path, PathBuf};
 
 fn proto_files(dir: &Path, out: &mut Vec<PathBuf>) -> std::io::Result<()> {

@@ -8,7 +8,7 @@ use trireme_pki::{AuthorityName, Identity, Pair, Pki};
 /// The configuration of a server that listens at `listen` and serves these store members.
 ///
 /// # Errors
-/// The server's certificate cannot be made.
+/// The server's certificate cannot be issued.
 pub(crate) fn configuration(
     pki: &Pki,
     listen: &str,
@@ -20,7 +20,7 @@ pub(crate) fn configuration(
     let user = |name: &str, publish: &str, subscribe: &str| {
         format!("    {{ user: \"CN={name}\", permissions: {{ publish: {publish}, subscribe: {subscribe} }} }}\n")
     };
-    // A subscription is confirmed by a message to oneself.
+    // A subscriber confirms its subscription with a message to itself.
     let mut users =
         user(&Identity::apiserver_store_client().common_name, "[\"_INBOX.>\"]", "[\"watch.>\", \"_INBOX.>\"]");
     for member in members {

@@ -1,7 +1,7 @@
-//! The cgroups of an instance's nodes: what runs in them is ended, and they are removed.
+//! Kills the processes in the cgroups of an instance's nodes, and removes the cgroups.
 //!
-//! Containers outlive containerd and its shims. Where these are dead, the cgroup tree alone still tells whose a process
-//! is. On cgroup v1 every controller has a tree of its own, on v2 there is one.
+//! Containers outlive containerd and its shims. Once those have exited, only the cgroup tree shows which instance owns
+//! a process. cgroup v1 has one tree per controller, and v2 a single tree.
 
 use std::{
     collections::BTreeSet,
@@ -17,10 +17,10 @@ use crate::process::{self, POLL};
 
 /// Where cgroups are mounted.
 const MOUNT: &str = "/sys/fs/cgroup";
-/// How long processes may take to end after SIGKILL: the kernel frees their memory first.
+/// How long processes may take to exit after SIGKILL; the kernel frees their memory first.
 const DYING: Duration = Duration::from_secs(20);
 
-/// The cgroups of the nodes of an instance, in every hierarchy there is.
+/// The cgroups of an instance's nodes, in every hierarchy.
 fn roots(id: &str) -> Vec<PathBuf> {
     let mount = Path::new(MOUNT);
     let hierarchies = fs::read_dir(mount).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -44,17 +44,17 @@ fn folders(of: &Path) -> Vec<PathBuf> {
 /// Every process in a cgroup and below it.
 fn processes(folder: &Path, found: &mut BTreeSet<i32>) {
     let listed = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
-    // A process of another pid namespace that cannot be seen from here is listed as 0.
+    // A process in a PID namespace that is not visible from here is listed as 0.
     found.extend(listed.lines().filter_map(|pid| pid.parse::<i32>().ok()).filter(|pid| *pid > 0));
     for below in folders(folder) {
         processes(&below, found);
     }
 }
 
-/// What was ended.
+/// A summary of the stopped processes.
 #[derive(Debug, Default)]
 pub(crate) struct Ended {
-    /// How many processes.
+    /// The number of processes.
     pub(crate) processes: usize,
     /// The network namespaces they were in, by inode.
     pub(crate) namespaces: BTreeSet<u64>,
@@ -63,7 +63,7 @@ pub(crate) struct Ended {
 /// Stops the processes left in the cgroups of an instance's nodes: SIGTERM, then SIGKILL after `grace`.
 ///
 /// # Errors
-/// Some cannot be ended.
+/// Some processes could not be stopped.
 pub(crate) fn kill(id: &str, grace: Duration) -> anyhow::Result<Ended> {
     kill_below(&roots(id), grace)
 }
@@ -103,7 +103,7 @@ fn kill_below(roots: &[PathBuf], grace: Duration) -> anyhow::Result<Ended> {
             std::thread::sleep(POLL);
             continue;
         }
-        // Nothing may make new ones faster than they are ended.
+        // Freeze them, so that they cannot fork faster than they are killed.
         set(roots, "freezer.state", "FROZEN");
         set(roots, "cgroup.kill", "1");
         for pid in running {
@@ -118,7 +118,7 @@ fn kill_below(roots: &[PathBuf], grace: Duration) -> anyhow::Result<Ended> {
 /// Writes to a file of those cgroups that have it.
 fn set(roots: &[PathBuf], file: &str, value: &str) {
     for file in roots.iter().map(|root| root.join(file)).filter(|file| file.exists()) {
-        // Where it cannot be written the loop that calls this goes on without.
+        // If the write fails, the calling loop continues without it.
         let _refused = fs::write(file, value);
     }
 }
@@ -127,7 +127,7 @@ fn set(roots: &[PathBuf], file: &str, value: &str) {
 pub(crate) fn remove(id: &str) {
     fn remove(folder: &Path) {
         folders(folder).iter().for_each(|below| remove(below));
-        // Busy or gone: the kernel takes an empty one away with the next boot at the latest.
+        // It is busy or already gone. An empty cgroup disappears at the next boot at the latest.
         let _busy = fs::remove_dir(folder);
     }
     for root in roots(id) {
@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    /// A hierarchy that a process can be put into: one of v1, else v2 itself.
+    /// A hierarchy that a process can be moved into: a v1 controller, or else v2.
     fn hierarchy() -> PathBuf {
         let freezer = Path::new(MOUNT).join("freezer");
         if freezer.is_dir() { freezer } else { MOUNT.into() }
@@ -164,7 +164,7 @@ mod tests {
         found
     }
 
-    /// Needs root, as all that has to do with nodes does.
+    /// Needs root, like everything that involves nodes.
     #[test]
     fn what_runs_in_the_cgroups_of_an_instance_is_ended_and_nothing_else() {
         let id = format!("t{:x}", std::process::id());

@@ -12,16 +12,16 @@ use trireme_proto::runtime::v1::{
     runtime_service_client::RuntimeServiceClient,
 };
 
-/// How long a container may take to end after SIGTERM, whatever its Pod gives it: someone waits.
+/// How long a container may take to exit after SIGTERM, whatever its Pod's grace period, since the user is waiting.
 pub(crate) const GRACE: Duration = Duration::from_secs(10);
-/// The annotation of a container with what its Pod gives it, in seconds: the kubelet's, as upstream has it.
+/// The kubelet's container annotation with the Pod's grace period in seconds, as upstream sets it.
 const OWN_GRACE: &str = "io.kubernetes.pod.terminationGracePeriod";
-/// How long the runtime may take besides to stop one Pod, and to say which there are.
+/// The additional timeout for the runtime to stop one Pod, and to list the Pods.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How often a Pod that can't be removed yet is stopped and removed again, and how soon.
+/// The number of attempts to stop and remove a Pod, and the delay between them.
 const TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(200);
-/// The largest answer: annotations of many Pods are long. As the kubelet takes it.
+/// The maximum response size, as in the kubelet. The annotations of many Pods can be large.
 const LARGEST: usize = 16 << 20;
 
 /// Checks that the runtime's CRI service has finished starting and responds.
@@ -30,11 +30,11 @@ pub(crate) async fn ping(socket: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops and removes every Pod of the runtime behind `socket`, all at once. Containers are asked to end first: with its
-/// sandbox, a runtime kills them. Images stay.
+/// Concurrently stops and removes every Pod of the runtime at `socket`. Containers are stopped gracefully first, since
+/// stopping a sandbox kills them. Images are retained.
 ///
 /// # Errors
-/// The runtime does not answer, or cannot end a Pod.
+/// The runtime does not respond, or cannot stop a Pod.
 pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -59,7 +59,7 @@ pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
             let its = containers.remove(&pod.id).unwrap_or_default();
             remove(client.clone(), pod.id, its)
         });
-        // One that does not end keeps no other from it.
+        // A Pod that fails to stop does not block the others.
         futures::future::join_all(ended).await.into_iter().collect()
     })
 }
@@ -74,13 +74,13 @@ async fn remove(
             let (mut client, timeout) = (client.clone(), grace(&container.annotations));
             async move { client.stop_container(StopContainerRequest { container_id: container.id, timeout }).await }
         });
-        // What is left of one that could not be stopped ends with the sandbox.
+        // A container that could not be stopped is killed with the sandbox.
         let _left = futures::future::join_all(stopped).await;
         let mut tries = TRIES;
         loop {
             client.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: id.clone() }).await?;
             match client.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: id.clone() }).await {
-                // A container that was just being started when it was to stop runs now.
+                // A container that was starting during the stop is now running.
                 Err(_) if tries > 0 => tries -= 1,
                 removed => return removed,
             }
@@ -103,7 +103,7 @@ fn grace(annotations: &HashMap<String, String>) -> i64 {
 
 async fn connect(socket: &Path) -> anyhow::Result<RuntimeServiceClient<Channel>> {
     let path = socket.to_owned();
-    // The address is never looked at: the connector dials the socket.
+    // The address is unused, since the connector dials the socket.
     let channel = Endpoint::from_static("http://cri.localhost")
         .connect_with_connector(tower::service_fn(move |_: Uri| {
             let path = path.clone();

@@ -2,17 +2,17 @@
 
 use anyhow::anyhow;
 
-/// What went wrong so far.
+/// The errors collected so far.
 #[derive(Debug, Default)]
 pub(crate) struct Faults(Vec<anyhow::Error>);
 
 impl Faults {
-    /// Keeps an error for the end.
+    /// Records an error to report at the end.
     pub(crate) fn note<T>(&mut self, result: anyhow::Result<T>) -> Option<T> {
         result.map_err(|error| self.0.push(error)).ok()
     }
 
-    /// All of it in one.
+    /// Combines all errors into one.
     pub(crate) fn result(self) -> anyhow::Result<()> {
         let all: Vec<String> = self.0.iter().map(|error| format!("{error:#}")).collect();
         if all.is_empty() { Ok(()) } else { Err(anyhow!("{}", all.join("; "))) }

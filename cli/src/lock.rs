@@ -6,17 +6,17 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-/// A lock that is held until this is dropped, or the process ends however it does.
+/// A lock that is held until it is dropped or the process exits.
 #[must_use]
 #[derive(Debug)]
 pub(crate) struct Lock {
     _file: File,
 }
 
-/// Takes the lock of a folder, which is made if it is not there; waits for who holds it, saying so.
+/// Locks a directory, creating it if needed. If the lock is held, prints a notice and waits.
 ///
 /// # Errors
-/// The folder or the lock's file cannot be made.
+/// The directory or the lock file cannot be created.
 pub(crate) fn take(folder: &Path) -> anyhow::Result<Lock> {
     loop {
         let (file, taken) = open(folder)?;
@@ -35,16 +35,16 @@ fn is_linked(file: &File) -> bool {
     !file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
 }
 
-/// The same, but none if somebody holds it.
+/// Like [`take`], but returns `None` if the lock is held.
 ///
 /// # Errors
-/// As [`take`].
+/// As for [`take`].
 pub(crate) fn try_take(folder: &Path) -> anyhow::Result<Option<Lock>> {
     let (file, taken) = open(folder)?;
     Ok((taken && is_linked(&file)).then_some(Lock { _file: file }))
 }
 
-/// The lock's file, and whether it could be locked at once.
+/// Opens the lock file, and returns whether it was locked immediately.
 fn open(folder: &Path) -> anyhow::Result<(File, bool)> {
     fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     let path = folder.join("lock");

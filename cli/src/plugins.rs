@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 
 use crate::terminal;
 
-/// The commands that kubectl can have.
+/// The commands that are available as kubectl plugins.
 const COMMANDS: [&str; 4] = ["why", "trace", "history", "audit"];
 
 /// Where the links go.
@@ -20,7 +20,7 @@ pub(crate) struct Options {
     dir: PathBuf,
 }
 
-/// The command line as it is without kubectl: `kubectl-why pod/a` is `trireme why pod/a`.
+/// Rewrites a plugin invocation: `kubectl-why pod/a` becomes `trireme why pod/a`.
 pub(crate) fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut given: Vec<OsString> = given.into_iter().collect();
     let name = given.first().and_then(|program| Path::new(program).file_name()).and_then(OsStr::to_str);
@@ -31,7 +31,7 @@ pub(crate) fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsStri
     given
 }
 
-/// Makes the links, and the folder if there is none; those that are there already are made anew.
+/// Creates the links, replacing existing ones, and the directory if needed.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("cannot locate the trireme binary")?;
     std::fs::create_dir_all(&options.dir).with_context(|| options.dir.display().to_string())?;

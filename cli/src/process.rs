@@ -24,22 +24,22 @@ use crate::{
     state::{self, State},
 };
 
-/// How long a process may take to end after SIGTERM.
+/// How long a process may take to exit after SIGTERM.
 const STOP_GRACE: Duration = Duration::from_secs(20);
-/// In the environment of every process of an instance: its state directory.
+/// The environment variable that marks every process of an instance with its state directory.
 const MARK: &str = "TRIREME_STATE_DIR";
 /// Variables that refer to the caller's session. containerd and runc create temporary files in `XDG_RUNTIME_DIR`, which
 /// is deleted at logout.
 const SESSION_VARIABLES: [&str; 3] = ["XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS", "NOTIFY_SOCKET"];
-/// How often a state is looked at while waiting for it.
+/// The polling interval.
 pub(crate) const POLL: Duration = Duration::from_millis(20);
 
-/// What to start.
+/// The specification of a process to start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Process {
     /// Unique in the instance: names the log and the pid file.
     pub(crate) name: String,
-    /// The program.
+    /// The binary.
     pub(crate) program: PathBuf,
     /// Its arguments.
     pub(crate) arguments: Vec<String>,
@@ -47,18 +47,18 @@ pub(crate) struct Process {
     pub(crate) environment: Vec<(String, String)>,
     /// The network namespace it runs in, `None` for this machine's.
     pub(crate) namespace: Option<String>,
-    /// How to see that it serves.
+    /// Its readiness check.
     pub(crate) ready: Ready,
 }
 
-/// How to see that a process serves.
+/// A readiness check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Ready {
-    /// `GET http://address:port/readyz` answers 200.
+    /// `GET http://address:port/readyz` returns 200.
     Http(Ipv4Addr, u16),
-    /// `GET https://127.0.0.1:port/readyz` answers 200, under this authority.
+    /// `GET https://127.0.0.1:port/readyz` returns 200, verified with this CA.
     Https(u16, PathBuf),
-    /// The port takes connections.
+    /// The port accepts connections.
     Tcp(u16),
     /// A CRI runtime responds on the socket.
     Socket(PathBuf),
@@ -75,23 +75,23 @@ impl fmt::Display for Ready {
     }
 }
 
-/// A process as its pid file tells it.
+/// The contents of a pid file.
 #[derive(Debug, Serialize, Deserialize)]
 struct Record {
     pid: i32,
-    /// Field 22 of `/proc/<pid>/stat`: a pid that was given to another process has another one.
+    /// The start time (field 22 of `/proc/<pid>/stat`), which detects a reused pid.
     start: u64,
     program: PathBuf,
     #[serde(default)]
     arguments: Vec<String>,
-    /// Files of before this was kept have none.
+    /// Absent in files from earlier versions.
     #[serde(default)]
     file: Option<File>,
     #[serde(default)]
     ready: Option<Ready>,
 }
 
-/// Which file a program is: what is built anew is another one, or the same one changed later.
+/// Identifies a binary's file. A rebuild gives another file or a later modification time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct File {
     device: u64,
@@ -108,7 +108,7 @@ impl File {
 }
 
 impl Process {
-    /// Starts it unless it runs. True if it was started.
+    /// Starts the process unless it is running. Returns whether it was started.
     pub(crate) fn start(&self, state: &State) -> anyhow::Result<bool> {
         if pid(state, &self.name)?.is_some() {
             return Ok(false);
@@ -161,7 +161,7 @@ impl Process {
         Ok(true)
     }
 
-    /// What of the one that runs is not as wanted now; `None` if all is, or if none runs.
+    /// Returns how the running process differs from this specification; `None` if it matches or is not running.
     pub(crate) fn changed(&self, state: &State) -> Option<&'static str> {
         let Record { program, arguments, file, .. } = running(state, &self.name)?;
         let rebuilt = program != self.program || File::of(&self.program).is_some_and(|now| file != Some(now));
@@ -177,7 +177,7 @@ impl Process {
     pub(crate) fn log_tail(&self, state: &State) -> String {
         let log = state.log(&self.name);
         let text = fs::read_to_string(&log).unwrap_or_default();
-        // Of wrong flags the error comes first, and usage below it.
+        // For invalid flags, the error comes first and is followed by the usage.
         let lines: Vec<&str> = text.lines().rev().filter(|line| !line.trim().is_empty()).take(6).collect();
         format!("last lines of {}:\n{}", log.display(), lines.into_iter().rev().collect::<Vec<_>>().join("\n"))
     }
@@ -269,7 +269,8 @@ pub(crate) fn runs_any(state: &State) -> anyhow::Result<bool> {
     Ok(count(state)? > 0)
 }
 
-/// Ends the processes named, all at once: SIGTERM, and SIGKILL after the grace. Their pid files go.
+/// Stops the named processes concurrently, with SIGTERM and then SIGKILL after the grace period. Removes their pid
+/// files.
 pub(crate) fn stop(state: &State, names: &[String]) -> anyhow::Result<()> {
     let mut running = Vec::new();
     for name in names {
@@ -297,12 +298,13 @@ pub(crate) fn stop(state: &State, names: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Ends processes of the instance that no pid file names: those of an `up` that was killed before it wrote one. How many.
+/// Stops the instance's processes that have no pid file, because `up` was killed before writing it. Returns their
+/// count.
 pub(crate) fn stop_strays(state: &State) -> anyhow::Result<usize> {
     let strays = started_from(state.root())?;
     let runs = |(pid, start): &&(i32, u64)| start_time(*pid) == Some(*start);
     for (pid, _) in &strays {
-        // A shim without its containerd has nothing to put in order, and takes no SIGTERM.
+        // A shim without its containerd has nothing to clean up, and ignores SIGTERM.
         signal(*pid, if is_shim(*pid) { Signal::SIGKILL } else { Signal::SIGTERM })?;
     }
     let deadline = Instant::now() + STOP_GRACE;
@@ -319,7 +321,7 @@ fn is_shim(pid: i32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with("containerd-shim"))
 }
 
-/// Whether there is such a process, and not only what is left of it until it is reaped.
+/// Whether the process exists and is not a zombie.
 pub(crate) fn runs(pid: i32) -> bool {
     start_time(pid).is_some()
 }
@@ -329,7 +331,7 @@ pub(crate) fn terminate(pid: i32) -> anyhow::Result<()> {
     signal(pid, Signal::SIGTERM)
 }
 
-/// Ends a process at once.
+/// Sends SIGKILL.
 pub(crate) fn kill(pid: i32) -> anyhow::Result<()> {
     signal(pid, Signal::SIGKILL)
 }
@@ -345,7 +347,7 @@ fn file(state: &State, name: &str) -> PathBuf {
     state.pids().join(format!("{name}.json"))
 }
 
-/// When a process was started, in clock ticks since boot; `None` if it does not run or only waits to be reaped.
+/// A process's start time in clock ticks since boot; `None` if it does not exist or is a zombie.
 fn start_time(pid: i32) -> Option<u64> {
     let stat = fs::read_to_string(Path::new("/proc").join(pid.to_string()).join("stat")).ok()?;
     // The command's name may hold anything; what follows its last parenthesis is fields 3 and up.

@@ -7,10 +7,10 @@ use std::{
     process::Command,
 };
 
-/// Where Debian has programs. A user's PATH, and that of `su` or a service manager, often leaves administrators' out.
+/// Debian's binary directories. The PATH of a user, of `su` or of a service manager often omits the sbin ones.
 const FOLDERS: [&str; 6] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
-/// The package of each program that we or our services run.
+/// The package of each binary that Trireme runs.
 const PACKAGES: &[(&str, &str)] = &[
     ("nats-server", "nats-server"),
     ("containerd", "containerd, or containerd.io with Docker CE"),
@@ -25,19 +25,19 @@ const PACKAGES: &[(&str, &str)] = &[
     ("conntrack", "conntrack or conntrack-tools"),
 ];
 
-/// A program to be run. It, and what it runs itself, is looked for in PATH and in Debian's folders.
+/// Creates a command. The binary, and any that it runs, is looked up in PATH and in Debian's directories.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env("PATH", search_path());
     command
 }
 
-/// Where a program is.
+/// Finds a binary.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
     env::split_paths(&search_path()).map(|folder| folder.join(program)).find(|candidate| candidate.is_file())
 }
 
-/// That a program is not there, and how to get it.
+/// The error message for a missing binary, with how to install it.
 pub(crate) fn missing(program: &str) -> String {
     let package = PACKAGES.iter().find(|(name, _)| *name == program).map(|(_, package)| package);
     let remedy = package.map(|package| format!(" (package {package})")).unwrap_or_default();
@@ -48,12 +48,12 @@ fn search_path() -> OsString {
     complete(&env::var_os("PATH").unwrap_or_default())
 }
 
-/// A PATH with those of Debian's folders that it lacks behind it.
+/// Appends any missing Debian directories to a PATH.
 fn complete(path: &OsStr) -> OsString {
     let given: Vec<PathBuf> = env::split_paths(path).filter(|folder| folder.is_absolute()).collect();
     let lacking = FOLDERS.map(Path::new).into_iter().filter(|folder| !given.iter().any(|g| g == folder));
     let all: Vec<&Path> = given.iter().map(PathBuf::as_path).chain(lacking).collect();
-    // What was split at colons holds none.
+    // Entries that were split at colons contain none.
     env::join_paths(all).unwrap_or_else(|_| path.to_owned())
 }
 

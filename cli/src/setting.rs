@@ -30,7 +30,7 @@ impl FromStr for Setting {
 }
 
 impl Setting {
-    /// Puts the flag into the arguments of a service, in place of its former value.
+    /// Sets the flag in a service's arguments, replacing any previous value.
     fn apply(&self, arguments: &mut Vec<String>) {
         let flag = format!("--{}=", self.flag);
         arguments.retain(|a| !a.starts_with(&flag));
@@ -38,10 +38,10 @@ impl Setting {
     }
 }
 
-/// Gives every process of a service that is named the flags that are set for it.
+/// Applies the settings to every process of the services that they name.
 ///
 /// # Errors
-/// A name is none of theirs.
+/// A setting names an unknown service.
 pub(crate) fn apply(settings: &[Setting], processes: &mut [Process]) -> anyhow::Result<()> {
     for setting in settings {
         let mut known = false;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-/// A path as one word of a shell.
+/// Quotes a path as one shell word.
 pub(crate) fn quoted(path: &Path) -> String {
     let path = path.display().to_string();
     let plain = |c: char| c.is_alphanumeric() || "/._-+:,@%=".contains(c);

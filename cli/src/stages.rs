@@ -1,7 +1,7 @@
 //! The order in which processes stop. A process stops before those that it writes through, so workers can release their
 //! shard leases.
 
-/// The processes that end first, then those after them, and so on.
+/// Groups the processes into stages, in stop order.
 pub(crate) fn stages(names: &[String]) -> [Vec<String>; 3] {
     let mut stages = [const { Vec::new() }; 3];
     for name in names {

@@ -40,21 +40,21 @@ pub(crate) struct State {
     root: PathBuf,
 }
 
-/// What an instance keeps of itself.
+/// An instance's persistent settings.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
 pub(crate) struct Instance {
-    /// Version of this file's form.
+    /// The version of this file's format.
     pub(crate) version: u32,
-    /// Six hexadecimal digits, in every name that the kernel keeps for all.
+    /// Six hexadecimal digits, included in every host-wide kernel name.
     pub(crate) id: String,
     /// The first three octets of the network that joins the nodes: `.1` is this machine, `.n+1` node n.
     pub(crate) network: [u8; 3],
-    /// Store members, as many as at the first `up`.
+    /// The number of store members, fixed by the first `up`.
     pub(crate) store_members: u8,
     /// The nodes by number, and whether each shares this machine's network.
     pub(crate) nodes: BTreeMap<u8, bool>,
-    /// Whether an `up` of all its parts ended well once: from then on the examples are the user's. Files of before this
-    /// was kept are of instances that were used.
+    /// Whether a full `up` has ever succeeded; after that, the examples belong to the user. Files from earlier versions
+    /// lack this field, and count as true.
     #[serde(default = "yes")]
     pub(crate) was_up: bool,
 }
@@ -69,7 +69,7 @@ impl Instance {
         format!("trb-{}", self.id)
     }
 
-    /// This machine on the bridge.
+    /// The host's address on the bridge.
     pub(crate) fn host_address(&self) -> Ipv4Addr {
         self.address(1)
     }
@@ -96,11 +96,11 @@ impl Instance {
 }
 
 impl State {
-    /// The state directory at `root`, made if there is none.
+    /// Opens the state directory at `root`, creating it if needed.
     pub(crate) fn open(root: &Path) -> anyhow::Result<Self> {
         let make = || -> io::Result<()> {
             fs::create_dir_all(root)?;
-            // The store's data and the Pods' volumes are nobody else's to read.
+            // Other users must not read the store's data or the Pods' volumes.
             fs::set_permissions(root, fs::Permissions::from_mode(0o700))
         };
         make().with_context(|| format!("failed to create the state directory {}", root.display()))?;
@@ -112,10 +112,10 @@ impl State {
         root.canonicalize().ok().filter(|r| r.is_dir()).map(|root| Self { root })
     }
 
-    /// The one that was at `root` and is not any more: it still says the instance's id.
+    /// The deleted state directory at `root`, whose path still determines the instance's ID.
     pub(crate) fn lost(root: &Path) -> anyhow::Result<Self> {
         let root = std::path::absolute(root).with_context(|| root.display().to_string())?;
-        // Of the folders above it, those that are left say what they are called.
+        // Canonicalize the closest ancestor that still exists.
         let above = root.ancestors().skip(1).find_map(|a| Some((a.canonicalize().ok()?, root.strip_prefix(a).ok()?)));
         let root = above.map(|(above, below)| above.join(below)).unwrap_or_else(|| root.clone());
         Ok(Self { root })
@@ -162,7 +162,7 @@ impl State {
         self.root.join("nodes").join(n.to_string())
     }
 
-    /// Sockets and what else does not outlive a boot; short, as the path of a socket must be.
+    /// The directory for sockets and other files that do not survive a reboot. It is short, as socket paths must be.
     pub(crate) fn run(&self) -> PathBuf {
         PathBuf::from(RUN).join(self.id())
     }
@@ -173,7 +173,7 @@ impl State {
         digest.iter().take(3).map(|b| format!("{b:02x}")).collect()
     }
 
-    /// What the instance keeps of itself, if it was ever up.
+    /// The instance's settings, if it was ever started.
     pub(crate) fn instance(&self) -> anyhow::Result<Option<Instance>> {
         read_json(&self.root.join("instance.json"))
     }
@@ -182,7 +182,7 @@ impl State {
         write_json(&self.root.join("instance.json"), instance)
     }
 
-    /// Which port is whose.
+    /// The assigned ports by name.
     pub(crate) fn ports(&self) -> anyhow::Result<BTreeMap<String, u16>> {
         Ok(read_json(&self.root.join("ports.json"))?.unwrap_or_default())
     }
@@ -201,7 +201,7 @@ pub(crate) fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> anyhow::
     }
 }
 
-/// Writes a value so that the file is there whole or not at all, after a power cut too.
+/// Writes a value atomically and durably.
 pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> anyhow::Result<()> {
     let mut bytes = serde_json::to_vec_pretty(value)?;
     bytes.push(b'\n');

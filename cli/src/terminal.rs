@@ -5,8 +5,8 @@ use std::{
     io::{self, ErrorKind, Write as _},
 };
 
-/// Writes a line to standard output. Whoever read it may have gone, as `head` does: then nobody is told, and the command
-/// ends as if it had been read.
+/// Writes a line to standard output. If the reader has closed the pipe, as `head` does, the error is ignored and the
+/// command finishes normally.
 pub(crate) fn line(text: impl Display) -> anyhow::Result<()> {
     written(writeln!(io::stdout(), "{text}"))
 }
@@ -18,7 +18,7 @@ fn written(result: io::Result<()>) -> anyhow::Result<()> {
     }
 }
 
-/// Text of objects and servers without the characters that a terminal obeys; line ends and tabs stay.
+/// Sanitizes control characters in text from objects and servers, except newlines and tabs.
 pub(crate) fn plain(text: &str) -> String {
     let is_order = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
     text.chars().map(|c| if is_order(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()

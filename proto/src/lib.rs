@@ -1,7 +1,7 @@
 //! The gRPC protocols of Trireme, compiled from the `.proto` files beside this crate.
 //!
-//! Public protocols (etcd v3, CRI v1) are written down only as far as this project speaks them: message names and
-//! field numbers are facts of the protocol, the words are ours.
+//! Public protocols (etcd v3, CRI v1) are declared only as far as this project uses them. Message names and field
+//! numbers come from the protocol; the comments are original.
 #![allow(missing_docs, clippy::large_enum_variant, clippy::doc_markdown)]
 
 /// The API server's gRPC endpoint.
@@ -31,7 +31,7 @@ pub mod trireme {
             tonic::include_proto!("trireme.store.v1");
         }
     }
-    /// Between members of the store.
+    /// The protocol between store members.
     pub mod raft {
         /// Version 1.
         pub mod v1 {
@@ -55,7 +55,7 @@ pub mod pluginregistration {
     tonic::include_proto!("pluginregistration");
 }
 
-/// KMS v2, the seam between an API server and a plugin that keeps its keys.
+/// KMS v2, the interface between an API server and a key management plugin.
 pub mod kms {
     /// Version 2.
     pub mod v2 {
@@ -63,7 +63,7 @@ pub mod kms {
     }
 }
 
-/// CRI v1, the seam between a kubelet and a container runtime.
+/// CRI v1, the interface between a kubelet and a container runtime.
 pub mod runtime {
     /// Version 1.
     pub mod v1 {

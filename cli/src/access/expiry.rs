@@ -13,16 +13,16 @@ pub(super) fn expired(user: &AuthInfo, now: Timestamp) -> Option<(String, Timest
     ends.into_iter().find_map(|(what, at)| Some((what.to_owned(), at.filter(|at| *at < now)?)))
 }
 
-/// When the client certificate ends.
+/// The client certificate's expiry.
 fn certificate(user: &AuthInfo) -> Option<Timestamp> {
     let pem = STANDARD.decode(user.client_certificate_data.as_ref()?).ok()?;
     let pem = Pem::iter_from_buffer(&pem).next()?.ok()?;
     Timestamp::from_second(pem.parse_x509().ok()?.validity().not_after.timestamp()).ok()
 }
 
-/// When the token ends, if it is a JWT. Nothing is checked here: the API server does that.
+/// The token's expiry, if it is a JWT. The token is not verified; the API server does that.
 fn token(user: &AuthInfo) -> Option<Timestamp> {
-    // The token is not readable on the type itself, so that nobody prints it by chance.
+    // The type hides the token, so that it is not printed by accident.
     let token = serde_json::to_value(user).ok()?["token"].as_str()?.to_owned();
     let payload = URL_SAFE_NO_PAD.decode(token.trim().split('.').nth(1)?).ok()?;
     let claims: Value = serde_json::from_slice(&payload).ok()?;

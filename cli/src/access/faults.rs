@@ -4,10 +4,10 @@ use std::error::Error;
 
 use trireme_diagnosis::Outcome;
 
-/// Makes an outcome of the whole text.
+/// Builds an outcome from the full error text.
 type Meaning = fn(String) -> Outcome;
 
-/// What layers say, the most telling first.
+/// Known error texts, most specific first.
 const KNOWN: [(&str, Meaning); 16] = [
     ("not valid for name", Outcome::Misnamed),
     ("certificate expired", Outcome::Outdated),
@@ -27,14 +27,14 @@ const KNOWN: [(&str, Meaning); 16] = [
     ("deadline has elapsed", Outcome::Silence),
 ];
 
-/// What an error of the client means.
+/// Classifies a client error.
 pub(super) fn judge(error: &dyn Error) -> Outcome {
     let text = whole(error);
     let known = KNOWN.iter().find(|(words, _)| text.contains(words));
     known.map_or(Outcome::NoConnection as Meaning, |(_, outcome)| *outcome)(text)
 }
 
-/// An error with all that is behind it, each thing said once.
+/// Formats an error with its sources, without repetition.
 pub(super) fn whole(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -67,7 +67,7 @@ mod tests {
         assert!(matches!(judged("tcp connect error: Connection refused (os error 111)"), Outcome::NoConnection(_)));
     }
 
-    /// In the words of the library that looks at it.
+    /// The messages are those of the library that verifies the certificate.
     #[test]
     fn what_is_wrong_with_the_servers_certificate_is_told_apart() {
         let judged = |error| judge(&io::Error::other(rustls::Error::InvalidCertificate(error)));

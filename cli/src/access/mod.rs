@@ -26,19 +26,19 @@ use trireme_machinery::status::{Reason, Status};
 pub(crate) use self::options::Access;
 pub(crate) use self::resources::{Resource, Resources, escape};
 
-/// What one request may take.
+/// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A way to the API server.
+/// A client for the API server.
 pub(crate) struct Api {
     client: kube::Client,
-    /// The namespace that is meant where none is named.
+    /// The default namespace.
     pub(crate) namespace: String,
-    /// The credential that is over, if one is.
+    /// The expired credential, if any.
     pub(crate) expired: Option<(String, Timestamp)>,
 }
 
-/// An answer that is no refusal.
+/// A successful response.
 pub(crate) struct Reply {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Value,
@@ -51,12 +51,12 @@ pub(crate) struct Content {
 }
 
 impl Api {
-    /// As the options say. Nothing is sent yet.
+    /// Creates a client from the options, without sending anything.
     ///
     /// # Errors
-    /// The kubeconfig cannot be used.
+    /// The kubeconfig is unusable.
     pub(crate) async fn open(options: &Access) -> Result<Self, Outcome> {
-        // A second provider is refused and harmless.
+        // This fails harmlessly if a provider is already installed.
         let _installed_before = rustls::crypto::ring::default_provider().install_default();
         let flags = options.clone();
         // A credential plugin may wait for the user.
@@ -72,15 +72,15 @@ impl Api {
     /// `GET path`, as JSON.
     ///
     /// # Errors
-    /// It was refused, or there was no answer.
+    /// The request was rejected or got no response.
     pub(crate) async fn get(&self, path: &str) -> Result<Reply, Outcome> {
         self.call(Method::GET, path, "application/json", None).await
     }
 
-    /// One request.
+    /// Sends one request.
     ///
     /// # Errors
-    /// It was refused, or there was no answer.
+    /// The request was rejected or got no response.
     pub(crate) async fn call(
         &self,
         method: Method,
@@ -96,10 +96,10 @@ impl Api {
         }
     }
 
-    /// `GET path`, as text, whatever the code is.
+    /// `GET path`, as text, regardless of the status code.
     ///
     /// # Errors
-    /// There was no answer.
+    /// The request got no response.
     pub(crate) async fn page(&self, path: &str) -> Result<String, Outcome> {
         let (_, _, body) = self.send(Method::GET, path, "*/*", None).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
@@ -134,7 +134,7 @@ impl Api {
     }
 }
 
-/// What an answer is that is no success.
+/// Classifies an error response.
 fn refused(code: u16, value: Option<Value>, body: &[u8]) -> Outcome {
     let status = value.filter(|value| value["kind"] == "Status").and_then(|value| serde_json::from_value(value).ok());
     match status {
@@ -142,7 +142,7 @@ fn refused(code: u16, value: Option<Value>, body: &[u8]) -> Outcome {
         None => {
             let text = String::from_utf8_lossy(&body[..body.len().min(200)]).trim().to_owned();
             let said = format!("{code}: {text}");
-            // A balancer before the API server says so when none of its servers answers.
+            // A load balancer returns this when none of its API servers responds.
             if code >= 500 {
                 Outcome::Refused(Box::new(Status::failure(code, Reason::ServiceUnavailable, said)))
             } else {

@@ -7,7 +7,7 @@ use trireme_machinery::gvk;
 
 use super::Api;
 
-/// Discovery in one answer; since Kubernetes 1.26.
+/// Aggregated discovery, available since Kubernetes 1.26.
 const ACCEPT: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,\
                       application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
 
@@ -23,11 +23,11 @@ pub(crate) struct Resource {
     short: Vec<String>,
 }
 
-/// All of them, in the order of the API server.
+/// All resources, in the API server's order.
 #[derive(Debug, Default)]
 pub(crate) struct Resources(Vec<Resource>);
 
-/// Text as a part of a URL.
+/// Escapes text for use in a URL.
 pub(crate) fn escape(text: &str) -> String {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
     text.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
@@ -59,10 +59,10 @@ impl Resource {
 }
 
 impl Resources {
-    /// Asks the API server.
+    /// Fetches the resources from the API server.
     ///
     /// # Errors
-    /// It was refused, or there was no answer.
+    /// The request was rejected or got no response.
     pub(crate) async fn read(api: &Api) -> Result<Self, Outcome> {
         let (core, groups) =
             tokio::join!(api.call(Method::GET, "/api", ACCEPT, None), api.call(Method::GET, "/apis", ACCEPT, None));
@@ -76,7 +76,7 @@ impl Resources {
         Ok(Self(all))
     }
 
-    /// The resource that a user means with a word.
+    /// Resolves a resource name given by the user.
     pub(crate) fn called(&self, word: &str) -> Option<&Resource> {
         self.0.iter().find(|resource| resource.is_called(word))
     }
@@ -88,7 +88,7 @@ impl Resources {
     }
 }
 
-/// The preferred version comes first, so the first that has a name is meant.
+/// The preferred version comes first, so the first resource with a name wins.
 fn of_group(group: &Value) -> Vec<Resource> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut all = Vec::new();

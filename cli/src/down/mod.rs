@@ -103,7 +103,7 @@ fn remove_shared_files(state: &State) {
     }
 }
 
-/// Ends the Pods of those container runtimes that run, all at once.
+/// Stops the Pods of the running container runtimes concurrently.
 fn end_pods(state: &State, runtimes: &[String], faults: &mut Faults) {
     let running = runtimes.iter().filter(|runtime| matches!(faults.note(process::pid(state, runtime)), Some(Some(_))));
     let running: Vec<&String> = running.collect();
@@ -140,8 +140,8 @@ fn clean(state: &State, location: &State, instance: Option<&Instance>, faults: &
     ended.processes
 }
 
-/// Has proxy and network agent of the node on this machine's own network remove what they made: they alone know all of
-/// it. Other nodes' goes with their namespaces.
+/// Runs the cleanup of the host-network node's proxy and network agent, since only they know everything that they
+/// created. The other nodes' state disappears with their namespaces.
 fn clean_agents(state: &State, id: &str, faults: &mut Faults) {
     for (service, arguments) in up::cleanups(state, id) {
         faults.note(multicall::run(service, &arguments));
@@ -168,7 +168,7 @@ fn unmount_below(directories: &[PathBuf]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A path as it is, of one that the kernel wrote: blanks, tabs, line ends and backslashes stand there in octal.
+/// Unescapes a path from the kernel, which writes spaces, tabs, newlines and backslashes in octal.
 fn unescaped(path: &str) -> String {
     let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     escapes.iter().fold(path.to_owned(), |path, (octal, character)| path.replace(octal, character))

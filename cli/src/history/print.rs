@@ -57,7 +57,7 @@ pub(crate) fn user(origin: &Origin) -> String {
     })
 }
 
-/// Text that others wrote. A line break in it could pass for another record.
+/// Sanitizes untrusted text, in which a line break could forge another record.
 pub(crate) fn one_line(text: &str) -> String {
     plain(text).replace(['\n', '\t'], " ")
 }

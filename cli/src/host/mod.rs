@@ -17,7 +17,7 @@ pub(crate) fn is_root() -> bool {
     nix::unistd::geteuid().is_root()
 }
 
-/// Runs a program; an error says what it said.
+/// Runs a binary. An error includes its output.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = program::command(program).args(arguments).stdin(Stdio::null()).output();
     let output = output.map_err(|error| cannot_run(program, error))?;
@@ -34,7 +34,7 @@ fn cannot_run(program: &str, error: io::Error) -> anyhow::Error {
     }
 }
 
-/// Every IPv4 network that an interface of this machine lies in, as `ip` prints them.
+/// The IPv4 networks of this host's interfaces, as `ip` prints them.
 pub(crate) fn addresses() -> anyhow::Result<String> {
     run("ip", &["-4", "-o", "addr"])
 }
@@ -67,8 +67,8 @@ fn mac_address(instance: &Instance) -> String {
     format!("02:74:{a:02x}:{b:02x}:{c:02x}:01")
 }
 
-/// The bridge with this machine's address, forwarding on, and the nodes' way out masqueraded. What stays on this machine keeps
-/// its address: services tell by it who calls.
+/// Creates the bridge with the host's address, enables forwarding, and masquerades the nodes' outbound traffic. Traffic
+/// within this host keeps its source address, which services use to identify callers.
 pub(crate) fn ensure_bridge(instance: &Instance) -> anyhow::Result<()> {
     let bridge = instance.bridge();
     if !has_link(&bridge) {
@@ -131,8 +131,8 @@ pub(crate) fn disconnect(instance: &Instance, n: u8) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes away whatever carries the id of an instance on this machine: namespaces, links and tables, those that its
-/// network agent and its proxy made too. Everything is tried; what is not there is no error.
+/// Removes every namespace, link and table on this host that carries an instance's ID, including those of its network
+/// agent and proxy. Every removal is attempted, and a missing object is not an error.
 pub(crate) fn remove(id: &str, faults: &mut Faults) {
     let prefix = format!("trireme-{id}-n");
     for namespace in namespaces().iter().filter(|name| name.starts_with(&prefix)) {
@@ -140,7 +140,7 @@ pub(crate) fn remove(id: &str, faults: &mut Faults) {
     }
     let carries = |name: &str| name.split('-').any(|part| part == id);
     for link in links().iter().filter(|name| carries(name)) {
-        // The other end of a pair may have taken it along.
+        // It may have been deleted with its veth peer.
         let deleted = run("ip", &["link", "del", link]);
         if has_link(link) {
             faults.note(deleted);
@@ -156,7 +156,8 @@ pub(crate) fn remove(id: &str, faults: &mut Faults) {
     }
 }
 
-/// Removes the network namespaces of Pods that had processes in them, by inode: those that CNI made, no others.
+/// Removes the network namespaces with these inodes, in which Pod processes ran. Only those that CNI created are
+/// removed.
 pub(crate) fn remove_pod_namespaces(inodes: &BTreeSet<u64>, faults: &mut Faults) {
     use std::os::unix::fs::MetadataExt as _;
     for name in namespaces().iter().filter(|name| name.starts_with("cni-")) {
@@ -212,7 +213,7 @@ fn apply_rules(rules: &str) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    /// Needs root, as all that has to do with nodes does.
+    /// Needs root, like everything that involves nodes.
     #[test]
     fn all_that_carries_the_id_goes_and_nothing_else() {
         let id = format!("{:06x}", std::process::id());

@@ -121,7 +121,7 @@ pub(crate) struct Node<'a> {
     pub(crate) socket: &'a Path,
     /// The CNI configuration.
     pub(crate) cni: &'a Path,
-    /// The port that the streams of `exec` and the like go through.
+    /// The port of the streaming server for `exec` and similar requests.
     pub(crate) stream: u16,
     /// The CNI binaries.
     pub(crate) cni_plugins: &'a Path,

@@ -62,7 +62,7 @@ fn make_room(root: &Path) -> anyhow::Result<()> {
 
 fn move_processes(from: &Path, to: &Path) -> anyhow::Result<()> {
     let listed = fs::read_to_string(from.join("cgroup.procs")).context("the processes of this container")?;
-    // One that is listed as 0 is not of this container yet, and cannot be moved from here.
+    // A process listed as 0 is not in this container yet, and cannot be moved from here.
     for pid in listed.lines().filter(|pid| *pid != "0") {
         match fs::write(to.join("cgroup.procs"), pid) {
             // It has exited.
@@ -122,12 +122,12 @@ mod tests {
         places.into_iter().find(|place| place.join("cgroup.controllers").exists())
     }
 
-    /// Needs root, as all that has to do with nodes does.
+    /// Needs root, like everything that involves nodes.
     #[test]
     #[ignore = "needs root and a cgroup v2 mount"]
     fn the_cgroups_of_pods_can_be_limited() {
         let unified = unified().expect("cgroup v2 is not mounted");
-        // One that is there on a machine whose other controllers are those of v1.
+        // This controller is available on v2 even if the host's other controllers are on v1.
         let _lacking = fs::write(unified.join("cgroup.subtree_control"), "+hugetlb");
         let root = unified.join(format!("trireme-room-{}", std::process::id()));
         fs::create_dir(&root).unwrap();

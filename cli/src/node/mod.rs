@@ -1,5 +1,5 @@
-//! `trireme node`: a node that is a container of its own, as the Compose file has it: containerd, network agent, kubelet,
-//! proxy and volume provisioner side by side in the container's network, each restarted when it exits.
+//! `trireme node`: runs a node in its own container, as in the Compose file. containerd, the network agent, the
+//! kubelet, the proxy and the volume provisioner share the container's network, and each is restarted when it exits.
 //!
 //! `trireme up` starts the same processes itself, separately; [`Parts`] builds the command lines for both.
 
@@ -36,10 +36,10 @@ use crate::{
 
 /// containerd's default socket, where its clients look for it.
 const SOCKET: &str = "/run/containerd/containerd.sock";
-/// How long containerd may take until it serves.
+/// The timeout for containerd to become ready.
 const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The resolver of Pods that want the node's (`dnsPolicy: Default`): this container's own listens on its loopback, where
-/// no Pod reaches it.
+/// The resolver for Pods that use the node's (`dnsPolicy: Default`). This container's own resolver listens on loopback,
+/// which Pods cannot reach.
 const RESOLVERS: &str = "nameserver 10.96.0.10\n";
 
 /// Which node, and where its cluster is.

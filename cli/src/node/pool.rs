@@ -7,7 +7,7 @@ use anyhow::bail;
 
 use crate::lock::{self, Lock};
 
-/// The smallest range and the largest: 2 nodes and 254.
+/// The allowed prefix lengths, for pools of 2 to 254 nodes.
 const PREFIXES: std::ops::RangeInclusive<u8> = 24..=30;
 
 /// A range of addresses: the first is that of `node-1`, and so on.

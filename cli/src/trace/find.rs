@@ -4,10 +4,11 @@ use trireme_diagnosis::Outcome;
 
 use crate::access::{Api, Resource};
 
-/// In answers of Trireme's API server: the `traceparent` of the write that made the object what it is meant to be.
+/// A response header of Trireme's API server: the `traceparent` of the write that set the object's desired state.
 const INTENT: &str = "trireme-intent";
 
-/// The trace id of the newest write that changed more than the object's status; none where the API server does not tell.
+/// The trace ID of the latest write that changed more than the object's status; `None` if the API server does not
+/// report it.
 pub(super) async fn intent(api: &Api, resource: &Resource, name: &str) -> Result<Option<String>, Outcome> {
     let reply = api.get(&resource.path(&api.namespace, name)).await?;
     let header = reply.headers.get(INTENT).and_then(|value| value.to_str().ok());

@@ -20,7 +20,7 @@ use crate::access::{Access, Api, Resource, Resources};
 use crate::terminal;
 use crate::why::{self, Output};
 
-/// Jaeger's own port for queries.
+/// Jaeger's default query address.
 const JAEGER: &str = "http://127.0.0.1:16686";
 
 /// What to show.
@@ -45,7 +45,7 @@ pub(crate) struct Options {
     access: Access,
 }
 
-/// A span, wherever it came from. Times are microseconds since the epoch.
+/// A span from any source. Times are microseconds since the epoch.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Span {
@@ -94,7 +94,7 @@ async fn show(options: &Options) -> anyhow::Result<()> {
     }
 }
 
-/// The trace's id, its spans by their start, and why some may be missing.
+/// Returns the trace ID, its spans by start time, and why some may be missing.
 async fn spans(
     options: &Options,
     api: &Api,

@@ -16,18 +16,18 @@ use super::Span;
 use crate::access::Api;
 use crate::state::{Instance, State};
 
-/// How long a page may take.
+/// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pages of a service.
+/// A service's debug endpoint.
 struct Page {
     service: String,
     address: SocketAddr,
-    /// The network namespace of its node: spans are told to callers of the same machine only.
+    /// Its node's network namespace, since spans are served only to local callers.
     namespace: Option<String>,
 }
 
-/// The spans of a trace that services still remember, and a note if they could not be found.
+/// Returns the spans of a trace that the services still hold, and a note if they could not be found.
 pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<(Vec<Span>, Option<String>)> {
     let path = format!("/debug/spans?trace={id}");
     let pages = match State::existing(state) {
@@ -49,7 +49,7 @@ pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<(
         Ok(reply) => read("apiserver", &reply.body),
         Err(_) => Vec::new(),
     };
-    // One that is down has nothing to tell.
+    // Skip services that are down.
     spans.extend(asked.into_iter().filter_map(|thread| thread.join().ok()?.ok()).flatten());
     Ok((spans, gap))
 }
@@ -72,7 +72,7 @@ impl Page {
     }
 }
 
-/// The pages of an instance's services.
+/// The debug endpoints of an instance's services.
 fn pages(state: &State) -> anyhow::Result<Vec<Page>> {
     let Some(instance) = state.instance()? else { return Ok(Vec::new()) };
     Ok(state.ports()?.iter().filter_map(|(name, port)| at(&instance, name, *port)).collect())
@@ -86,7 +86,7 @@ fn at(instance: &Instance, name: &str, port: u16) -> Option<Page> {
     Some(Page { service: service.to_owned(), address: (host, port).into(), namespace })
 }
 
-/// Whose pages the port of this name has, and on which node if it is a node's.
+/// Maps a port name to the service whose endpoints it serves, and to its node if it has one.
 fn page(name: &str) -> Option<(&str, Option<u8>)> {
     let node = name.rsplit('-').next().and_then(|n| n.parse().ok());
     match name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches('-') {

@@ -13,7 +13,7 @@ pub(super) struct Took {
     pub(super) micros: u64,
 }
 
-/// The components by the time that they took, the longest first. What one does beside itself counts once.
+/// The components by time taken, longest first. A component's concurrent work counts once.
 pub(super) fn by_service(spans: &[Span]) -> Vec<Took> {
     let mut children: HashMap<&str, Vec<Part>> = HashMap::new();
     for span in spans {
@@ -31,10 +31,10 @@ pub(super) fn by_service(spans: &[Span]) -> Vec<Took> {
     all
 }
 
-/// A stretch of time: its start and its end.
+/// A time interval: its start and end.
 type Part = (u64, u64);
 
-/// The same time in parts that do not overlap, in order.
+/// Merges intervals into sorted, non-overlapping ones.
 fn merged(mut parts: Vec<Part>) -> Vec<Part> {
     parts.sort_unstable();
     let mut merged: Vec<Part> = Vec::new();
@@ -47,7 +47,7 @@ fn merged(mut parts: Vec<Part>) -> Vec<Part> {
     merged
 }
 
-/// What of the whole none of the parts fills. Reactions may begin after what caused them has ended.
+/// The parts of an interval that `parts` do not cover. A child may start after its parent has ended.
 fn between((start, end): Part, parts: Vec<Part>) -> Vec<Part> {
     let mut free = Vec::new();
     let mut from = start;
@@ -74,7 +74,7 @@ mod tests {
         let spans = [
             span("a", "", "apiserver", 0, 100),
             span("b", "a", "store", 10, 40),
-            // Beside the other, and longer than its parent.
+            // Concurrent with the other, and outlasts its parent.
             span("c", "a", "store", 30, 40),
             span("d", "a", "controllers", 200, 50),
         ];

@@ -5,15 +5,15 @@ use std::fmt::Write as _;
 
 use super::{Span, times};
 
-/// Columns of the time axis, at least.
+/// The minimum width of the time axis.
 const NARROW: usize = 20;
-/// Columns of services, of names and of durations.
+/// The widths of the service, name and duration columns.
 const SERVICE: usize = 12;
 const NAME: usize = 52;
 const DURATION: usize = 9;
 /// What nothing follows from is left out below this part of the whole.
 const SHORT: u64 = 500;
-/// Steps inside a service that are worth a line of their own.
+/// Steps within a service that get their own line.
 const STEPS: [&str; 2] = ["cri.", "nft "];
 
 /// The terminal's width.
@@ -21,7 +21,7 @@ pub(super) fn width() -> usize {
     console::Term::stdout().size_checked().map_or(120, |(_, columns)| columns.into())
 }
 
-/// The picture, and the time that each component took.
+/// Renders the waterfall and each component's time.
 pub(super) fn draw(spans: &[Span], width: usize, all: bool) -> String {
     let begin = spans.iter().map(|span| span.start).min().unwrap_or_default();
     let end = spans.iter().map(Span::end).max().unwrap_or_default();
@@ -52,8 +52,8 @@ pub(super) fn draw(spans: &[Span], width: usize, all: bool) -> String {
     text
 }
 
-/// The spans at which the work went on to another component, and what went wrong. The store's part, events that were told
-/// and looks at which there was nothing to do are left out.
+/// Selects the spans that hand work to another component, and those that failed. Omits the store's spans, recorded
+/// Events and no-op reconciliations.
 fn outline(spans: &[Span], short: u64) -> Vec<Span> {
     let known: HashMap<&str, &Span> = spans.iter().map(|span| (span.id.as_str(), span)).collect();
     let parent = |span: &Span| known.get(span.parent.as_str()).copied();
@@ -68,7 +68,7 @@ fn outline(spans: &[Span], short: u64) -> Vec<Span> {
     let mut shown: Vec<Span> = spans.iter().filter(|span| is_shown(span)).cloned().collect();
     let ids: HashSet<String> = shown.iter().map(|span| span.id.clone()).collect();
     for span in &mut shown {
-        // The next above that is shown too.
+        // The closest ancestor that is also shown.
         let above = std::iter::successors(known.get(span.parent.as_str()).copied(), |span| parent(span));
         let above = above.into_iter().find(|span| ids.contains(&span.id));
         span.parent = above.map(|span| span.id.clone()).unwrap_or_default();
@@ -76,7 +76,7 @@ fn outline(spans: &[Span], short: u64) -> Vec<Span> {
     shown
 }
 
-/// A request by its verb and what it is about: `POST deployments`, `PATCH pods/status`.
+/// Shortens a request to its verb and resource: `POST deployments`, `PATCH pods/status`.
 fn name(name: &str) -> String {
     let Some((verb, path)) = name.split_once(" /api") else { return name.to_owned() };
     let path = match path.split_once("/{namespace}/") {
@@ -87,7 +87,7 @@ fn name(name: &str) -> String {
     format!("{verb} {}", path.replace("/{name}", ""))
 }
 
-/// Every span after what caused it, with its depth. What has lost its parent stands at the top.
+/// Orders every span after its parent, with its depth. Orphans are at the top level.
 fn ordered(spans: &[Span]) -> Vec<(usize, &Span)> {
     let known: HashMap<&str, &Span> = spans.iter().map(|span| (span.id.as_str(), span)).collect();
     let mut children: HashMap<&str, Vec<&Span>> = HashMap::new();

@@ -44,7 +44,7 @@ const PLACES: [&str; 27] = [
     "--secure-port",
 ];
 
-/// Of these words the flags that are to be the same.
+/// Selects the flags that must match.
 fn alike(words: impl Iterator<Item = String>) -> BTreeSet<String> {
     let is_place = |flag: &str| flag.split('=').next().is_some_and(|name| PLACES.contains(&name));
     words.filter(|word| word.starts_with("--") && !is_place(word)).collect()

@@ -49,7 +49,7 @@ use crate::{
     state::{Instance, RUN, State},
 };
 
-/// How long a service may take until it serves.
+/// The timeout for a service to become ready.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an example Deployment may take to become available, including its image pulls.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -88,7 +88,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         screen.progress(&warning);
     }
     relocate::adopt(&state, database.as_ref(), &screen)?;
-    // Networks and the host's own are shared out one after another, until what takes them shows.
+    // Subnets and the host network are allocated under a host-wide lock, which is held until the allocation is visible.
     let machine = on_node.then(|| lock::take(Path::new(RUN))).transpose()?;
     let mut instance = instance(&state, options, on_node, Path::new(place::HOLDER))?;
     let names = services::port_names(instance.store_members, options.controllers, instance.nodes.keys().copied());
@@ -106,7 +106,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         programs: multicall::link(state.root())?,
         otlp: options.otlp.as_deref(),
         containerd: &options.containerd,
-        // One that runs goes on to be used, whichever parts are asked for now.
+        // A running bus stays in use, whichever parts are requested now.
         nats: process::pid(&state, "nats")?.is_some()
             || parts.contains(&Part::Nats) && program::find("nats-server").is_some(),
         recorder: parts.contains(&Part::Recorder)
@@ -202,7 +202,7 @@ fn prepare_host(state: &State, instance: &Instance, screen: &Screen) -> anyhow::
     Ok(())
 }
 
-/// What a failed `up` leaves behind, and how to end it.
+/// Describes what a failed `up` left running, and how to stop it.
 fn left_running(folder: &Path) -> Option<String> {
     let state = State::existing(folder)?;
     let count = process::count(&state).ok().filter(|count| *count > 0)?;
@@ -222,14 +222,14 @@ fn instance(state: &State, options: &Options, on_node: bool, holder: &Path) -> a
     };
     let mut nodes: BTreeMap<u8, bool> = known.as_ref().map(|k| k.nodes.clone()).unwrap_or_default();
     if on_node {
-        // Containers may live in the network that the node has of its own, until `down` takes it away.
+        // Containers may be using the node's own network namespace until `down` removes it.
         let stays_apart =
             known.as_ref().is_some_and(|k| k.nodes.get(&1) == Some(&false) && host::has_namespace(&k.namespace(1)));
         let shares = !stays_apart && place::take_host_network(state, holder)?;
         for n in 1..=options.nodes {
             nodes.entry(n).or_insert(n == 1 && shares);
         }
-        // Another instance may have taken it while this one was down, or have left it since.
+        // Another instance may have taken the host network while this one was down, or released it since.
         if nodes.get(&1) == Some(&false) || !process::runs_any(state)? {
             nodes.entry(1).and_modify(|node| *node = shares);
         }
@@ -349,7 +349,7 @@ async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow:
     Ok(())
 }
 
-/// Waits until everything serves.
+/// Waits until all processes are ready.
 async fn wait(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
     let all: Vec<&Process> = processes.iter().collect();
     for process in processes {
@@ -402,7 +402,7 @@ mod tests {
         assert_eq!(left_running(&root), None);
     }
 
-    /// One instance at a time, and only one that has nodes.
+    /// Only one instance at a time holds it, and only one that has nodes.
     #[test]
     fn this_machines_network_is_taken_by_who_needs_it() {
         let folder = tempfile::tempdir().unwrap();

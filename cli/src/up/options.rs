@@ -127,7 +127,7 @@ impl Options {
     }
 }
 
-/// The URL of a collector: the services would only refuse it once they run.
+/// Validates a collector's URL early, since the services would reject it only after starting.
 fn endpoint(text: &str) -> Result<String, String> {
     let url: Option<http::Uri> = text.parse().ok();
     let is = |url: &http::Uri| {
@@ -146,7 +146,7 @@ fn members(text: &str) -> Result<u8, String> {
     }
 }
 
-/// The options of a command line, for the tests of what reads them.
+/// Parses options from a command line, for tests.
 #[cfg(test)]
 pub(crate) fn options(line: &[&str]) -> Options {
     #[derive(clap::Parser)]

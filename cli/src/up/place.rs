@@ -9,13 +9,14 @@ use crate::{
     state::{Instance, State},
 };
 
-/// Who has this machine's network: the path of a state directory.
+/// The file that records which state directory holds the host network.
 pub(crate) const HOLDER: &str = "/run/trireme/host-network";
 
-/// Whether a node of this instance may share this machine's network; takes it if so. `holder` says who has it.
+/// Takes the host network for a node of this instance if it is free, and returns whether it did. The file `holder`
+/// records its owner.
 ///
 /// # Errors
-/// That it is taken cannot be written down.
+/// The file cannot be written.
 pub(crate) fn take_host_network(state: &State, holder: &Path) -> anyhow::Result<bool> {
     if let Ok(other) = fs::read_to_string(holder)
         && Path::new(&other) != state.root()

@@ -15,11 +15,11 @@ use crate::{
     state::State,
 };
 
-/// Kubernetes' port of the API server.
+/// Kubernetes' default API server port.
 const API_PORT: u16 = 6443;
-/// Kubernetes' port of a kubelet: some clients ask there, whatever the Node says.
+/// Kubernetes' default kubelet port. Some clients use it regardless of what the Node reports.
 const KUBELET_PORT: u16 = 10250;
-/// How long the port of a process that was killed may stay taken.
+/// How long a killed process's port may remain in use.
 const RELEASE: Duration = Duration::from_secs(3);
 
 /// The ports of an instance, by name.
@@ -27,12 +27,12 @@ const RELEASE: Duration = Duration::from_secs(3);
 pub(crate) struct Ports(BTreeMap<String, u16>);
 
 impl Ports {
-    /// The ports named. Those that are known are kept, but for one that another program took while its process was down; the
-    /// peer ports of a multi-member store cannot change. Kubelets get the port that all have, but for one on a
-    /// node that shares this machine's network (`nodes` says which do) while another program has it.
+    /// Assigns the named ports. Previous assignments are reused, unless another process took the port while its owner
+    /// was down; the peer ports of a multi-member store cannot change. Kubelets get the default port, except on a
+    /// host-network node (see `nodes`) while another process uses it.
     ///
     /// # Errors
-    /// The port that was asked for the API server is another program's.
+    /// The requested API server port is in use by another process.
     pub(crate) fn choose(
         state: &State,
         names: &[String],
@@ -133,7 +133,7 @@ fn holder(port: &str) -> String {
     }
 }
 
-/// Whether the port is free, or becomes so soon: a process that was killed keeps its sockets until its last thread ended.
+/// Whether the port is free or becomes free soon. A killed process keeps its sockets until its last thread exits.
 fn becomes(free: fn(u16) -> bool, port: u16, deadline: Instant) -> bool {
     while !free(port) {
         if Instant::now() >= deadline {
@@ -148,18 +148,18 @@ fn is_free(port: u16) -> bool {
     TcpListener::bind(("0.0.0.0", port)).is_ok()
 }
 
-/// The same over UDP too: DNS answers over both.
+/// Also checks UDP, since DNS serves both protocols.
 fn is_unused(port: u16) -> bool {
     is_free(port) && UdpSocket::bind(("0.0.0.0", port)).is_ok()
 }
 
-/// A port that nobody uses now, below the range that the kernel gives to outgoing connections.
+/// Finds an unused port below the kernel's ephemeral range.
 fn free() -> anyhow::Result<u16> {
     use std::sync::atomic::{AtomicU16, Ordering};
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST: u16 = 20_000;
     const COUNT: u16 = 9_000;
-    // Those who choose at the same time have pids side by side: they begin further apart than an instance has ports.
+    // Concurrent runs have adjacent pids, so space their starting points by more than an instance's number of ports.
     const APART: u32 = 97;
     let start = u16::try_from(std::process::id().wrapping_mul(APART) % u32::from(COUNT))?;
     for _ in 0..COUNT {
@@ -214,7 +214,7 @@ mod tests {
         assert!(choose().unwrap_err().to_string().contains(&format!("peer port {port} is in use")));
     }
 
-    /// As clients expect it that know nothing of a Node but its name.
+    /// Clients that know only a Node's name expect this port.
     #[test]
     fn kubelets_have_their_usual_port_unless_another_program_has_it() {
         let folder = tempfile::tempdir().unwrap();
@@ -227,7 +227,7 @@ mod tests {
         };
         let other = TcpListener::bind(("0.0.0.0", KUBELET_PORT));
         assert_eq!(choose(), [false, true, true, false]);
-        // If it was this test that had it, and not a cluster on this machine.
+        // Only if this test held the port, rather than a cluster on this host.
         if other.map(drop).is_ok() {
             assert_eq!(choose(), [true, true, true, false]);
         }

@@ -13,16 +13,17 @@ use crate::{
     state::{Instance, State},
 };
 
-/// Programs that a part runs on a node. The bus is not among them: without it API servers follow the store's watch.
+/// The binaries that each part runs on a node. The bus is not required, since API servers fall back to the store's
+/// watch.
 const PROGRAMS: &[(&[Part], &[&str])] = &[
     (&[Part::Containerd], &["containerd", "ctr", "runc"]),
     (&[Part::Kubelet], &["mount", "umount"]),
     (&[Part::Proxy], &["conntrack"]),
-    // The bridge and the namespaces of nodes are ours, whichever part runs there.
+    // `up` creates the bridge and the nodes' namespaces, whichever part runs there.
     (ON_NODE, &["ip", "nft", "nsenter"]),
 ];
 
-/// What runs on every node.
+/// The parts that run on every node.
 const ON_NODE: &[Part] = &[Part::Containerd, Part::Kubelet, Part::Proxy, Part::Network, Part::LocalPath];
 
 /// Whether one of the parts runs on nodes.
@@ -30,7 +31,7 @@ pub(crate) fn on_node(parts: &BTreeSet<Part>) -> bool {
     ON_NODE.iter().any(|part| parts.contains(part))
 }
 
-/// Refuses what cannot work on this machine. `nodes` is how many there will be.
+/// Checks that this host meets the prerequisites. `nodes` is the resulting number of nodes.
 ///
 /// # Errors
 /// Everything that is missing, one item per line.
@@ -76,10 +77,10 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
     warnings.into_iter().map(str::to_owned).chain(host::firewall::warning(&bridges)).collect()
 }
 
-/// Refuses an API server of which nothing holds the objects.
+/// Rejects an API server without a store.
 ///
 /// # Errors
-/// No store runs, none is to be started, and no other one is named.
+/// No store is running, about to be started, or configured.
 pub(crate) fn store(parts: &BTreeSet<Part>, options: &Options, state: Option<&State>) -> anyhow::Result<()> {
     let other = options.set.iter().any(|set| set.service == "apiserver" && set.flag == "etcd-servers");
     if !parts.contains(&Part::Apiserver) || parts.contains(&Part::Store) || other {
@@ -94,11 +95,11 @@ pub(crate) fn store(parts: &BTreeSet<Part>, options: &Options, state: Option<&St
     bail!("the API server needs a running store; use --only store,apiserver")
 }
 
-/// Refuses programs of ours that are not built, and flags of the user that the service refuses: in its own words, by
-/// having it read them as `--help` does. Nothing else takes that time.
+/// Checks that Trireme's binaries are built and that each service accepts the user's flags. The service parses them as
+/// it does for `--help`, so errors are its own. Services without user flags are not run.
 ///
 /// # Errors
-/// One line, or what the service said.
+/// One line, or the service's output.
 pub(crate) fn flags(processes: &[Process], programs: &Path, options: &Options) -> anyhow::Result<()> {
     for process in processes.iter().filter(|process| process.program.starts_with(programs)) {
         let name = &process.name;

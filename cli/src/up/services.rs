@@ -1,4 +1,4 @@
-//! The processes of the control plane: what each is started with. Pure: ports, files and names in, processes out.
+//! The command lines of the control plane's processes. Pure: builds processes from ports, files and names.
 
 use std::{fs, net::Ipv4Addr, path::PathBuf};
 
@@ -13,17 +13,17 @@ use crate::{
     state::{Instance, State},
 };
 
-/// Everything that the processes' arguments are made of.
+/// The inputs to the processes' arguments.
 pub(crate) struct Plan<'a> {
     pub(crate) state: &'a State,
     pub(crate) instance: &'a Instance,
     pub(crate) ports: &'a Ports,
     pub(crate) pki: &'a Pki,
     pub(super) store: &'a StoreIdentity,
-    /// The folder of our programs.
+    /// The directory of Trireme's binaries.
     pub(crate) programs: PathBuf,
     pub(crate) otlp: Option<&'a str>,
-    /// What the user says of the nodes' containerd.
+    /// The user's options for the nodes' containerd.
     pub(crate) containerd: &'a Containerd,
     /// Whether the bus runs.
     pub(crate) nats: bool,
@@ -76,7 +76,7 @@ pub(crate) fn port_names(store_members: u8, workers: u8, nodes: impl Iterator<It
 }
 
 impl Plan<'_> {
-    /// A service of ours: `trireme-<service>`, with the arguments that every service takes.
+    /// A Trireme service, `trireme-<service>`, with the arguments that every service takes.
     pub(crate) fn process(&self, name: &str, service: &str, mut arguments: Vec<String>, ready: Ready) -> Process {
         arguments.extend(self.common());
         Process {
@@ -94,12 +94,12 @@ impl Plan<'_> {
         self.otlp.map(|otlp| format!("--otlp-endpoint={otlp}")).into_iter().collect()
     }
 
-    /// `https://host:port` of the REST door, as this machine or a node sees it.
+    /// `https://host:port` of the REST endpoint, as seen from this host or a node.
     pub(crate) fn server(&self, host: Ipv4Addr) -> anyhow::Result<String> {
         Ok(format!("https://{host}:{}", self.ports.get("apiserver")?))
     }
 
-    /// `https://host:port` of the gRPC door.
+    /// `https://host:port` of the gRPC endpoint.
     pub(crate) fn resources(&self, host: Ipv4Addr) -> anyhow::Result<String> {
         Ok(format!("https://{host}:{}", self.ports.get("resources")?))
     }
@@ -243,12 +243,12 @@ impl Plan<'_> {
         Ok(self.process("scheduler", "scheduler", arguments, Ready::Http(LOOPBACK, port)))
     }
 
-    /// Beside the control plane, at the address that Pods reach this machine under.
+    /// Runs with the control plane, at the address at which Pods reach this host.
     pub(crate) fn dns(&self) -> anyhow::Result<Process> {
         let health = self.ports.get("dns-health")?;
         let mut arguments = self.client(&Identity::dns(), LOOPBACK)?;
         arguments.extend([
-            // Not this machine's name, which may change from one day to the next.
+            // Not the hostname, which may change.
             "--hostname-override=host".to_owned(),
             format!("--bind-address={}", self.instance.host_address()),
             format!("--port={}", self.ports.get("dns")?),
@@ -301,7 +301,7 @@ impl Plan<'_> {
         Ok(self.process("recorder", "recorder", arguments, Ready::Http(LOOPBACK, health)))
     }
 
-    /// How a component reaches the API server at `host`: its kubeconfig and the gRPC door.
+    /// How a component reaches the API server at `host`: its kubeconfig and the gRPC endpoint.
     pub(crate) fn client(&self, identity: &Identity, host: Ipv4Addr) -> anyhow::Result<Vec<String>> {
         let kubeconfig = crate::pki::component(self.pki, &self.state.pki(), &self.server(host)?, identity)?;
         Ok(vec![
@@ -311,7 +311,7 @@ impl Plan<'_> {
     }
 }
 
-/// The API server, named by every address that this machine and the nodes reach it at.
+/// The API server's identity, with every address at which this host and the nodes reach it.
 pub(crate) fn apiserver_identity(instance: &Instance) -> Identity {
     Identity::apiserver(&[instance.host_address().to_string()], "10.96.0.1", "cluster.local")
 }

@@ -14,9 +14,9 @@ use super::{client_side, file, gather, is_wrong};
 use crate::access::{Api, Content, Resource, Resources, escape};
 use crate::manifests;
 
-/// How kubectl's own apply signs, so that the same fields count as its.
+/// Uses the field manager of kubectl's own apply, so that the same fields count as its own.
 const OPTIONS: &str = "dryRun=All&fieldValidation=Strict&fieldManager=kubectl-client-side-apply";
-/// Where the Pods of those that make some are described.
+/// The paths of the Pod templates in workloads.
 const TEMPLATES: [&str; 2] = ["/spec/template", "/spec/jobTemplate/spec/template"];
 
 const APPLY_TWICE: &str = "apply twice: kubectl resolves every kind before it creates the CustomResourceDefinition";
@@ -83,7 +83,7 @@ fn rejected_by_kubectl(about: Subject, problem: &client_side::Problem) -> Answer
 async fn one(api: &Api, resources: &Resources, about: Subject, file: &[Value], at: usize) -> Answer {
     let manifest = &file[at];
     let (version, kind) = (manifest["apiVersion"].as_str().unwrap_or_default(), about.kind.as_str());
-    // Objects are made in their order.
+    // Objects are created in order.
     let before = &file[..at];
     let Some(resource) = resources.of(version, kind) else {
         if file::defines(before, version, kind) {
@@ -114,19 +114,19 @@ async fn one(api: &Api, resources: &Resources, about: Subject, file: &[Value], a
     let pods = Pods::of(facts.subject(), &wanted);
     if pods != Pods::AsTheyAre
         && let Some(answer) = template(api, &about, manifest, file).await
-        // Those that are replaced make room.
+        // Replaced Pods free their quota.
         && (pods == Pods::More || answer.reason != "ExceededQuota")
     {
         return answer;
     }
     if facts.subject().is_none() {
-        // That it is not there yet is no fault.
+        // It is not an error that the object does not exist yet.
         facts.calls.clear();
     }
     diagnose(&facts)
 }
 
-/// Creates the object, or changes the one that is there, without keeping it; what it would be.
+/// Creates or updates the object as a dry run, and returns the result.
 async fn attempt(
     api: &Api,
     resource: &Resource,
@@ -135,7 +135,7 @@ async fn attempt(
 ) -> (String, Result<Value, Outcome>) {
     let own = resource.path(&about.namespace, &about.name);
     let (request, made) = create(api, resource, &about.namespace, manifest).await;
-    // What is wrong with the manifest itself is found before the API server sees that the object is there already.
+    // The API server validates the manifest before it notices that the object already exists.
     let is_final = match &made {
         Err(Outcome::Refused(status)) => {
             is_wrong_itself(status) || about.name.is_empty() || api.get(&own).await.is_err()
@@ -145,7 +145,7 @@ async fn attempt(
     if is_final {
         return (request, made);
     }
-    // Lists are replaced, as an apply would leave them; but a Pod's have entries that are not its manifest's.
+    // Lists are replaced, as an apply would leave them, but a Pod's lists have entries that are not in its manifest.
     let kind = match resource.kind.as_str() {
         "Pod" => "application/strategic-merge-patch+json",
         _ => "application/merge-patch+json",
@@ -167,12 +167,13 @@ async fn create(api: &Api, resource: &Resource, namespace: &str, manifest: &Valu
     (format!("POST {all}?dryRun=All"), made.map(|reply| reply.body))
 }
 
-/// A field is wrong, and not only because the object has its address or port already.
+/// Whether a field is invalid, other than because the object already holds its address or port.
 fn is_wrong_itself(status: &Status) -> bool {
     matches!(status.code, 400 | 422) && !status.message.contains("already allocated")
 }
 
-/// The file makes what the object needs, so it cannot be tried where it is to be. A field that is wrong is so everywhere.
+/// The file creates something that the object needs, so it cannot be tried in its own namespace. An invalid field is
+/// invalid in any namespace.
 async fn elsewhere(api: &Api, resource: &Resource, about: Subject, manifest: &Value) -> Answer {
     if resource.namespaced {
         let mut manifest = manifest.clone();
@@ -193,7 +194,7 @@ async fn elsewhere(api: &Api, resource: &Resource, about: Subject, manifest: &Va
 /// What an apply would do to the Pods of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pods {
-    /// Nothing, or there are none.
+    /// They are unchanged, or there are none.
     AsTheyAre,
     /// They are replaced by those of another template.
     Replaced,
@@ -202,7 +203,7 @@ enum Pods {
 }
 
 impl Pods {
-    /// Of what is there, and what it would be.
+    /// Compares the existing object with the desired one.
     fn of(there: Option<&Object>, wanted: &Value) -> Self {
         let Some(Object(there)) = there else { return Self::More };
         let count = |object: &Value, part: &str| object[part]["replicas"].as_i64().unwrap_or_default();
@@ -214,7 +215,8 @@ impl Pods {
     }
 }
 
-/// Whether a Pod of the object's template would be refused: its controller would be told so, not the user.
+/// Checks whether a Pod from the object's template would be rejected, an error that its controller would get instead of
+/// the user.
 async fn template(api: &Api, about: &Subject, manifest: &Value, file: &[Value]) -> Option<Answer> {
     let template =
         TEMPLATES.iter().find_map(|path| manifest.pointer(path)).filter(|t| t["spec"]["containers"].is_array())?;
@@ -226,7 +228,8 @@ async fn template(api: &Api, about: &Subject, manifest: &Value, file: &[Value]) 
     let path = format!("/api/v1/namespaces/{}/pods", escape(&about.namespace));
     let tried = api.call(Method::POST, &format!("{path}?dryRun=All"), "application/json", Some(content)).await;
     let Err(Outcome::Refused(status)) = tried else { return None };
-    // That the caller may not make Pods says nothing of the controller, which tries until all of the file is there.
+    // The caller's lack of permission to create Pods does not apply to the controller, which also retries until the
+    // whole file is applied.
     if status.code != 403
         || status.message.contains(" cannot create resource ")
         || file::makes_missing(file, &status.message)
@@ -257,7 +260,7 @@ fn refused(about: Subject, request: &str, status: Status) -> Answer {
     diagnose(&facts)
 }
 
-/// Nothing speaks against it.
+/// The diagnosis for an accepted manifest.
 fn accepted(about: Subject) -> Answer {
     diagnose(&Facts::new(Timestamp::now(), about))
 }

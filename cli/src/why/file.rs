@@ -15,7 +15,7 @@ pub(super) fn defines(manifests: &[Value], api_version: &str, kind: &str) -> boo
     })
 }
 
-/// Whether something was refused for want of one of these: `namespaces "shop" not found`.
+/// Whether the rejection is about a missing object that one of these creates: `namespaces "shop" not found`.
 pub(super) fn makes_missing(manifests: &[Value], refusal: &str) -> bool {
     manifests.iter().any(|object| {
         let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
@@ -31,7 +31,7 @@ mod tests {
 
     use super::*;
 
-    /// Refusals of Kubernetes 1.37.
+    /// Error messages from Kubernetes 1.37.
     #[test]
     fn what_the_file_makes_itself_is_not_missing() {
         let named = |kind: &str, name: &str| json!({"kind": kind, "metadata": {"name": name}});

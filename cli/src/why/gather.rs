@@ -9,21 +9,21 @@ use trireme_diagnosis::{Call, Facts, Object, Outcome, Purpose, Subject, is_of_st
 
 use crate::access::{Api, Resource, escape};
 
-/// Objects a page, and pages a list.
+/// The limits on objects per page and pages per list.
 const PAGE: usize = 500;
 const PAGES: usize = 4;
 /// The most TLS Secrets of an Ingress that are read.
 const CERTIFICATES: usize = 10;
 
-/// A list that says something about the subject.
+/// A list of objects related to the subject.
 struct RelatedList {
     kind: &'static str,
     path: String,
-    /// Whether it holds all of the kind that matter.
+    /// Whether it holds all relevant objects of its kind.
     whole: bool,
 }
 
-/// What can be found out.
+/// Gathers the facts about an object.
 pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name: &str) -> Facts {
     let about = Subject { kind: resource.kind.clone(), namespace: namespace.to_owned(), name: name.to_owned() };
     let mut facts = Facts::new(Timestamp::now(), about);
@@ -32,7 +32,7 @@ pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name:
     let newest = format!("{path}?timeout=4s");
     let (read, failing) = tokio::join!(api.get(&newest), failing_checks(api));
     facts.failing = failing;
-    // With a store that does not answer, the API server still has what it knew.
+    // If the store is unavailable, the API server still has its cache.
     let is_down =
         matches!(&read, Err(Outcome::Silence(_))) || matches!(&read, Err(Outcome::Refused(s)) if s.code >= 500);
     let read = match read {
@@ -41,7 +41,7 @@ pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name:
     };
     match read {
         Ok(reply) => {
-            // Signs of life were written by the cluster's clocks, not by the caller's.
+            // Heartbeats are stamped by the cluster's clocks, not the caller's.
             facts.now = sent(&reply.headers).unwrap_or(facts.now);
             facts.add_some(&resource.kind, [Object(reply.body)]);
         }
@@ -52,7 +52,7 @@ pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name:
             return facts;
         }
     }
-    // Without its store an API server answers slowly, and of the past.
+    // Without its store, an API server responds slowly and with stale data.
     if is_down || facts.failing.iter().any(|check| is_of_store(check)) {
         return facts;
     }
@@ -81,12 +81,12 @@ pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name:
     facts
 }
 
-/// When the API server sent an answer, by its own clock.
+/// When the API server sent a response, by its own clock.
 fn sent(headers: &HeaderMap) -> Option<Timestamp> {
     rfc2822::DateTimeParser::new().parse_timestamp(headers.get(header::DATE)?).ok()
 }
 
-/// An object of that name in another namespace.
+/// Looks for an object of that name in another namespace.
 async fn elsewhere(api: &Api, resource: &Resource, name: &str, facts: &mut Facts) {
     if !resource.namespaced {
         return;
@@ -97,7 +97,7 @@ async fn elsewhere(api: &Api, resource: &Resource, name: &str, facts: &mut Facts
     }
 }
 
-/// The checks that the API server itself says are failing.
+/// The health checks that the API server reports as failing.
 pub(super) async fn failing_checks(api: &Api) -> Vec<String> {
     api.page("/readyz?verbose").await.map(|page| failing(&page)).unwrap_or_default()
 }
@@ -153,7 +153,7 @@ fn certificates(ingress: &Object, namespace: &str) -> Vec<RelatedList> {
     entries.iter().take(CERTIFICATES).filter_map(|tls| tls["secretName"].as_str()).map(secret).collect()
 }
 
-/// What says something about an object of this kind.
+/// The lists that are relevant to an object of this kind.
 fn around(kind: &str, namespace: &str, name: &str) -> Vec<RelatedList> {
     let (namespace, name) = (escape(namespace), escape(name));
     let own = |kind, group: &str, plural: &str| RelatedList {
@@ -191,7 +191,7 @@ fn around(kind: &str, namespace: &str, name: &str) -> Vec<RelatedList> {
     match kind {
         "Node" => {
             lists.push(leases("kube-node-lease"));
-            // What a drain would evict, and what may keep it.
+            // The Pods that a drain would evict, and what may block it.
             let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}");
             lists.push(RelatedList { kind: "Pod", path, whole: false });
             lists.push(cluster("PodDisruptionBudget", "/apis/policy/v1/poddisruptionbudgets"));

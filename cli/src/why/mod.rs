@@ -48,7 +48,7 @@ pub(crate) enum Output {
     Json,
 }
 
-/// Explains, and prints the answer.
+/// Diagnoses the object, and prints the result.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let answer = runtime.block_on(explain(options))?;
@@ -87,7 +87,7 @@ fn files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// What holds this object up.
+/// Diagnoses what blocks this object.
 pub(crate) async fn explain_one(api: &Api, resources: &Resources, kind: &str, name: &str) -> anyhow::Result<Answer> {
     let resource = resources.called(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
     let namespace = if resource.namespaced { api.namespace.as_str() } else { "" };
@@ -110,7 +110,7 @@ pub(crate) fn named(words: &[String]) -> anyhow::Result<(&str, &str)> {
     }
 }
 
-/// That a word can stand in the path of a request.
+/// Checks that a word is valid in a request path.
 pub(crate) fn fit(what: &str, word: &str) -> anyhow::Result<()> {
     match names::is_path_segment(word).as_slice() {
         [] => Ok(()),
@@ -118,7 +118,7 @@ pub(crate) fn fit(what: &str, word: &str) -> anyhow::Result<()> {
     }
 }
 
-/// The way to the API server does not lead there: that is the answer.
+/// The diagnosis for an API server that cannot be reached.
 async fn closed(fault: Outcome, request: &str, api: Option<&Api>) -> Answer {
     let mut facts = Facts::new(Timestamp::now(), Subject { kind: "the request".to_owned(), ..Subject::default() });
     if let Some(api) = api {
@@ -129,7 +129,7 @@ async fn closed(fault: Outcome, request: &str, api: Option<&Api>) -> Answer {
     diagnose(&facts)
 }
 
-/// Whether the answer says that something is wrong.
+/// Whether the diagnosis reports a problem.
 fn is_wrong(answer: &Answer) -> bool {
     answer.component != Component::None
 }
@@ -148,7 +148,7 @@ mod tests {
         }
     }
 
-    /// The client takes neither a server without a scheme nor a token of two lines.
+    /// The client accepts neither a server without a scheme nor a two-line token.
     #[test]
     fn what_the_client_cannot_take_is_answered() {
         let folder = tempfile::tempdir().unwrap();

@@ -8,10 +8,10 @@ use trireme_machinery::time;
 
 use crate::terminal::plain;
 
-/// The longest text of one piece of evidence.
+/// The maximum length of one piece of evidence.
 const LONG: usize = 400;
 
-/// The answer in a few lines: who and why, what shows it, what to do.
+/// Formats a diagnosis in a few lines: the component and reason, the evidence, and the remedy.
 pub(super) fn text(answer: &Answer, now: Timestamp) -> String {
     let mut text = match answer.component {
         Component::None if answer.is_inconclusive() => "not fully checked".to_owned(),

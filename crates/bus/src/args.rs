@@ -1,4 +1,4 @@
-//! The flags by which a service reaches the bus.
+//! The flags for connecting to the bus.
 
 use std::path::PathBuf;
 
@@ -25,10 +25,10 @@ pub struct BusArgs {
 }
 
 impl BusArgs {
-    /// The options for a client of this name; none where no server is named.
+    /// The options for a client of this name; `None` if no server is configured.
     ///
-    /// Whoever can publish on the bus puts objects into API servers' caches, roles among them. So a server that asks nobody
-    /// who he is gets a warning in the log.
+    /// Anyone who can publish on the bus can inject objects, including roles, into the API servers' caches. So a
+    /// warning is logged if the connection is unauthenticated.
     #[must_use]
     pub fn options(&self, name: impl Into<String>) -> Option<NatsOptions> {
         let address = self.nats_url.clone()?;

@@ -1,17 +1,17 @@
 //! Errors of the bus.
 
-/// An error of the bus. An unreachable server is none: the bus is then silent, and comes back by itself.
+/// A bus error. An unreachable server is not an error: the bus is silent until it reconnects.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The server's address or credentials can't be used.
+    /// The server's address or credentials are invalid.
     #[error("NATS {address:?}: {reason}")]
     Nats {
-        /// As it was given.
+        /// The address as given.
         address: String,
         /// What is wrong.
         reason: String,
     },
-    /// The client's task is gone: the process is ending.
+    /// The client's task has exited, because the process is shutting down.
     #[error("the bus is closed")]
     Closed,
 }

@@ -15,12 +15,12 @@ pub fn subject(cluster_id: u64) -> String {
     format!("watch.{cluster_id:016x}")
 }
 
-/// How far the leader is.
+/// The leader's latest position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The cluster.
     pub cluster_id: u64,
-    /// New after a restore.
+    /// Changes after a restore.
     pub incarnation: String,
     /// The leader's term.
     pub term: u64,
@@ -28,20 +28,20 @@ pub struct Head {
     pub revision: i64,
 }
 
-/// What a subscriber hears.
+/// A notification to a subscriber.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Hint {
     /// A revision was applied.
     Revision {
-        /// It.
+        /// The message.
         message: BusMessage,
         /// The span that published it.
         span: Option<TraceParent>,
     },
     /// The leader's head.
     Head(Head),
-    /// Messages may have been lost: the connection broke, or this subscriber was too slow. Only a head start on what
-    /// [`crate::Sequence`] finds out by itself.
+    /// Messages may have been lost, because the connection broke or this subscriber was too slow. This is only an early
+    /// warning; [`crate::Sequence`] detects the loss anyway.
     Interrupted,
 }
 
@@ -58,13 +58,13 @@ impl From<Head> for BusMessage {
     }
 }
 
-/// A message as it travels: payload and headers.
+/// An encoded message: payload and headers.
 #[derive(Clone, Debug)]
 pub(crate) struct Wire {
     pub(crate) payload: Bytes,
     pub(crate) kind: Kind,
     pub(crate) span: Option<TraceParent>,
-    /// The same as in the payload, for people who look at the subject.
+    /// Duplicates part of the payload, for people who inspect the subject.
     described: Described,
 }
 
@@ -118,7 +118,7 @@ impl Wire {
     }
 }
 
-/// Reads a message off the wire; none if it is not one of ours.
+/// Decodes a message. Returns `None` if it is not a bus message.
 pub(crate) fn read(payload: Bytes, headers: Option<&HeaderMap>) -> Option<Hint> {
     let header = |name: &str| headers.and_then(|headers| headers.get(name)).map(async_nats::HeaderValue::as_str);
     let kind = header(KIND)?;

@@ -1,4 +1,4 @@
-//! The store's side.
+//! The publisher, used by the store.
 
 use std::time::Duration;
 
@@ -14,14 +14,15 @@ use crate::transport::Bus;
 
 /// How often the head is published.
 pub const HEAD_EVERY: Duration = Duration::from_millis(250);
-/// How many revisions wait to be sent; more are dropped.
+/// The queue's capacity in revisions; further ones are dropped.
 const QUEUE: usize = 4096;
 
-/// Says how far the leader is: `None` unless this member leads and a quorum confirmed it within the election timeout.
+/// Returns the leader's position, or `None` unless this member leads and a quorum confirmed it within the election
+/// timeout.
 pub trait HeadSource: Fn() -> Option<Head> + Send + Sync + 'static {}
 impl<F: Fn() -> Option<Head> + Send + Sync + 'static> HeadSource for F {}
 
-/// Publishes what a member applied. Stops when it is dropped.
+/// Publishes a member's applied revisions. Stops when it is dropped.
 #[derive(Debug)]
 pub struct Publisher {
     queue: mpsc::Sender<(BusMessage, Option<TraceParent>)>,
@@ -35,8 +36,8 @@ impl Publisher {
         Self { queue, task }
     }
 
-    /// Publishes a revision, as a child of `parent` (the span that applied it). Never waits: with a full queue the
-    /// message is dropped, and its readers find the gap.
+    /// Publishes a revision, as a child of `parent` (the span that applied it). Never blocks: if the queue is full, the
+    /// message is dropped and subscribers detect the gap.
     pub fn publish(&self, message: BusMessage, parent: Option<TraceParent>) {
         if self.queue.try_send((message, parent)).is_err() {
             metrics::counter!("trireme_bus_dropped_total", "reason" => "queue full").increment(1);

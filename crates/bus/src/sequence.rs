@@ -11,17 +11,17 @@ use trireme_proto::store::v1::BusMessage;
 
 use crate::Head;
 
-/// How long one may be behind a head or a read index before the rest is read from the store.
+/// How long a subscriber may lag a head or a read index before it reads the rest from the store.
 pub const BEHIND: Duration = Duration::from_millis(100);
-/// How long heads may stay away before the store's watch is followed instead.
+/// How long heads may be absent before the subscriber falls back to the store's watch.
 pub const SILENCE: Duration = Duration::from_secs(1);
 
-/// Where in the store's history a message belongs.
+/// A message's position in the store's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position<'a> {
     /// The cluster.
     pub cluster_id: u64,
-    /// New after a restore; revisions of two incarnations do not compare.
+    /// Changes after a restore. Revisions of different incarnations are not comparable.
     pub incarnation: &'a str,
     /// The publishing leader's term.
     pub term: u64,
@@ -29,7 +29,7 @@ pub struct Position<'a> {
     pub revision: i64,
     /// The revision before it.
     pub previous: i64,
-    /// The message is without its events.
+    /// The message was sent without its events.
     pub headers_only: bool,
 }
 
@@ -38,35 +38,35 @@ pub struct Position<'a> {
 pub enum Verdict {
     /// Deliver it: it is the next one.
     Deliver,
-    /// Drop it: its revision was delivered.
+    /// Drop it: its revision was already delivered.
     Known,
-    /// Read the revisions `from` to `to`, both included, from the store, deliver them, [`Sequence::advance`] to `to`, and
-    /// then judge the message again.
+    /// Read and deliver the revisions `from` to `to` inclusive from the store, [`Sequence::advance`] to `to`, and then
+    /// submit the message again.
     Gap {
         /// The first one missing.
         from: i64,
         /// The last one missing.
         to: i64,
     },
-    /// Drop it: it is of a leader that was replaced.
+    /// Drop it: it is from a replaced leader.
     StaleTerm,
-    /// Drop it, and ask the store whether it was restored; if so, list anew and make a new [`Sequence`].
+    /// Drop it, and check whether the store was restored. If so, relist and create a new [`Sequence`].
     OtherIncarnation,
-    /// Drop it: it is of another cluster.
+    /// Drop it: it is from another cluster.
     OtherCluster,
 }
 
-/// What has become due with time.
+/// An action that a timeout has made due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
-    /// Behind for too long: as [`Verdict::Gap`].
+    /// The subscriber has lagged for too long; handle as [`Verdict::Gap`].
     Gap {
         /// The first one missing.
         from: i64,
         /// The last one missing.
         to: i64,
     },
-    /// No head for too long: follow the store's watch until [`Sequence::silent`] is over.
+    /// No head has arrived for too long; follow the store's watch while [`Sequence::silent`] is true.
     Silent,
 }
 
@@ -77,9 +77,9 @@ pub struct Sequence {
     incarnation: String,
     term: u64,
     delivered: i64,
-    /// The oldest target that is not reached, and since when.
+    /// The oldest target that has not been reached, and when it was set.
     behind: Option<(i64, Instant)>,
-    /// The highest target, and since when.
+    /// The highest target, and when it was set.
     target: (i64, Instant),
     last_head: Instant,
     /// [`Missing::Silent`] was told for the present silence.
@@ -114,7 +114,7 @@ impl Sequence {
         &self.incarnation
     }
 
-    /// Judges a message. [`Verdict::Deliver`] counts it as delivered.
+    /// Classifies a message. [`Verdict::Deliver`] marks it as delivered.
     pub fn message(&mut self, position: &Position<'_>, now: Instant) -> Verdict {
         if let Some(refusal) = self.refuse(position.cluster_id, position.incarnation, position.term) {
             return refusal;
@@ -133,8 +133,8 @@ impl Sequence {
         Verdict::Deliver
     }
 
-    /// Judges a head: [`Verdict::Known`] when it counted, else why it did not. What it says is missing becomes due
-    /// later, since the messages may still be on their way.
+    /// Handles a head. Returns [`Verdict::Known`] if it was accepted, or else why not. Missing revisions become due
+    /// only later, since their messages may still be in flight.
     pub fn head(&mut self, head: &Head, now: Instant) -> Verdict {
         if let Some(refusal) = self.refuse(head.cluster_id, &head.incarnation, head.term) {
             return refusal;
@@ -145,12 +145,12 @@ impl Sequence {
         Verdict::Known
     }
 
-    /// The store has this revision, by a read index.
+    /// Records that a read index showed the store to have this revision.
     pub fn expect(&mut self, revision: i64, now: Instant) {
         self.aim(revision, now);
     }
 
-    /// Everything up to `revision` is delivered, from the store.
+    /// Records that everything up to `revision` was delivered from the store.
     pub fn advance(&mut self, revision: i64) {
         self.delivered = self.delivered.max(revision);
         if self.behind.is_some_and(|(target, _)| target <= self.delivered) {
@@ -158,7 +158,8 @@ impl Sequence {
         }
     }
 
-    /// What is due at `now`. A gap is told again when it is still there [`BEHIND`] later, a silence once.
+    /// Returns what is due at `now`. A gap is reported again if it persists for another [`BEHIND`]; a silence is
+    /// reported once.
     pub fn due(&mut self, now: Instant) -> Option<Missing> {
         if let Some((_, since)) = self.behind
             && now.duration_since(since) >= BEHIND
@@ -174,7 +175,8 @@ impl Sequence {
         None
     }
 
-    /// When [`Sequence::due`] has something to say at the latest, if nothing arrives; none while only a head can help.
+    /// The latest time at which to call [`Sequence::due`] if nothing arrives; `None` while only a head can change
+    /// anything.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let behind = self.behind.map(|(_, since)| since + BEHIND);
@@ -182,7 +184,7 @@ impl Sequence {
         behind.into_iter().chain(silence).min()
     }
 
-    /// No head for [`SILENCE`].
+    /// Whether no head has arrived for [`SILENCE`].
     #[must_use]
     pub fn silent(&self, now: Instant) -> bool {
         now.duration_since(self.last_head) >= SILENCE
@@ -249,7 +251,7 @@ mod tests {
         assert_eq!(seq.message(&at(1, 8, 9), now), Verdict::Known);
         assert_eq!(seq.message(&at(1, 10, 11), now), Verdict::Deliver);
         assert_eq!(seq.message(&at(1, 10, 11), now), Verdict::Known);
-        // Revisions need not be consecutive; only the one before counts.
+        // Revisions need not be consecutive; only the previous revision matters.
         assert_eq!(seq.message(&at(1, 11, 15), now), Verdict::Deliver);
         assert_eq!(seq.revision(), 15);
     }
@@ -260,7 +262,7 @@ mod tests {
         assert_eq!(seq.message(&at(1, 12, 13), now), Verdict::Gap { from: 11, to: 12 });
         seq.advance(12);
         assert_eq!(seq.message(&at(1, 12, 13), now), Verdict::Deliver);
-        // The one that was overtaken comes too late.
+        // The overtaken message arrives too late.
         assert_eq!(seq.message(&at(1, 11, 12), now), Verdict::Known);
     }
 
@@ -306,7 +308,7 @@ mod tests {
         seq.head(&head(1, 11), now);
         seq.head(&head(1, 12), now + BEHIND / 2);
         assert_eq!(seq.message(&at(1, 10, 11), now + BEHIND / 2), Verdict::Deliver);
-        // Behind 12 only since its own head.
+        // The timer for 12 started only with its own head.
         assert_eq!(seq.due(now + BEHIND), None);
         assert_eq!(seq.deadline(), Some(now + BEHIND / 2 + BEHIND));
         assert_eq!(seq.message(&at(1, 11, 12), now + BEHIND), Verdict::Deliver);
@@ -346,7 +348,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is lost, doubled or late, each revision is delivered once and in order, and all of them after a head.
+        /// Despite lost, duplicated or late messages, each revision is delivered once and in order, and all are
+        /// delivered after a head.
         #[test]
         fn each_revision_once_and_in_order(
             steps in prop::collection::vec((1i64..4, fate(), any::<bool>(), 0u64..2), 1..60),

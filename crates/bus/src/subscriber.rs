@@ -1,4 +1,4 @@
-//! The API server's side.
+//! The subscriber, used by the API server.
 
 use std::future::pending;
 
@@ -9,7 +9,7 @@ use tokio::sync::broadcast::error::RecvError;
 use crate::Hint;
 use crate::message::{Wire, read, read_local};
 
-/// Hears what is published about a cluster.
+/// Receives the messages published for a cluster.
 #[derive(Debug)]
 pub struct Subscriber {
     source: Source,
@@ -30,13 +30,13 @@ impl Subscriber {
         Self { source: Source::Local { cluster_id, messages } }
     }
 
-    /// The next hint. Waits for ever while there is none; a closed bus is a silent one. Cancel-safe.
+    /// Waits for the next hint, indefinitely if the bus is closed. Cancel safe.
     pub async fn next(&mut self) -> Hint {
         loop {
             match &mut self.source {
                 Source::Nats { messages, interruptions } => {
                     let message = tokio::select! {
-                        // What arrived before an interruption is heard before it.
+                        // Messages that arrived before an interruption are delivered before it.
                         biased;
                         message = messages.next() => match message {
                             Some(message) => message,

@@ -1,4 +1,4 @@
-//! How messages travel: core NATS, or a channel inside the process.
+//! The transport: core NATS, or an in-process channel.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,9 +12,9 @@ use crate::message::{Wire, subject};
 use crate::publisher::{HeadSource, Publisher};
 use crate::{Error, Subscriber, address};
 
-/// How many messages a slow reader inside the process may be behind.
+/// How many messages a slow in-process subscriber may lag.
 const LOCAL_CAPACITY: usize = 4096;
-/// How many messages a slow reader may be behind in its NATS client.
+/// How many messages a slow subscriber may lag in its NATS client.
 const NATS_CAPACITY: usize = 16 * 1024;
 
 /// How long the server may take to confirm a subscription.
@@ -23,7 +23,7 @@ const ROUND_TRIP: Duration = Duration::from_secs(1);
 /// How to reach a NATS server.
 #[derive(Clone, Debug, Default)]
 pub struct NatsOptions {
-    /// Its address, or several by comma: `nats://127.0.0.1:4222`, `tls://user:password@nats:4222`.
+    /// One or more comma-separated addresses: `nats://127.0.0.1:4222`, `tls://user:password@nats:4222`.
     pub address: String,
     /// Name of this client, for the server's operator.
     pub name: String,
@@ -36,7 +36,7 @@ pub struct NatsOptions {
 }
 
 impl NatsOptions {
-    /// Just an address.
+    /// Options with only an address and a name.
     #[must_use]
     pub fn new(address: impl Into<String>, name: impl Into<String>) -> Self {
         Self { address: address.into(), name: name.into(), ..Self::default() }
@@ -56,10 +56,10 @@ pub(crate) enum Transport {
 }
 
 impl Bus {
-    /// A bus over NATS. The server need not be there: the client connects in the background, again and again.
+    /// A bus over NATS. The server need not be up, since the client connects and reconnects in the background.
     ///
     /// # Errors
-    /// When the address or the credentials are malformed.
+    /// The address or the credentials are malformed.
     pub async fn nats(options: &NatsOptions) -> Result<Self, Error> {
         let bad = |reason: String| Error::Nats { address: address::redacted(&options.address), reason };
         let (interruptions, _) = broadcast::channel(8);
@@ -111,10 +111,10 @@ impl Bus {
         }
     }
 
-    /// Listens to a cluster from now on: list the store after this returned, and nothing is missed unnoticed.
+    /// Subscribes to a cluster. If the store is listed after this returns, no revision is missed undetected.
     ///
     /// # Errors
-    /// When the bus is closed.
+    /// The bus is closed.
     pub async fn subscribe(&self, cluster_id: u64) -> Result<Subscriber, Error> {
         match &self.transport {
             Transport::Nats { client, interruptions } => {
@@ -130,18 +130,18 @@ impl Bus {
         }
     }
 
-    /// Starts a publisher. `heads` is asked every [`crate::HEAD_EVERY`] and answers while this member leads and a quorum
-    /// confirmed it within the election timeout.
+    /// Starts a publisher. `heads` is called every [`crate::HEAD_EVERY`], and returns a head while this member leads
+    /// and a quorum confirmed it within the election timeout.
     #[must_use]
     pub fn publisher(&self, heads: impl HeadSource) -> Publisher {
         Publisher::start(self.clone(), heads)
     }
 
-    /// Sends now or drops.
+    /// Sends the message immediately, or drops it.
     pub(crate) async fn send(&self, cluster_id: u64, wire: Wire) -> Result<(), Dropped> {
         match &self.transport {
             Transport::Nats { client, .. } => {
-                // The client would keep messages for a later connection, when they are of no use.
+                // The client would buffer messages until it reconnects, when they are useless.
                 if client.connection_state() != State::Connected {
                     return Err(Dropped);
                 }
@@ -149,7 +149,7 @@ impl Bus {
                 client.publish_with_headers(subject(cluster_id), headers, wire.payload).await.map_err(|_| Dropped)
             }
             Transport::Local(sender) => {
-                // Nobody listening is no failure.
+                // There may be no subscribers.
                 let _ = sender.send((cluster_id, wire));
                 Ok(())
             }
@@ -157,7 +157,7 @@ impl Bus {
     }
 }
 
-/// Waits until the server has handled all that this client told it before.
+/// Waits until the server has processed everything that this client has sent.
 async fn round_trip(client: &async_nats::Client) -> Option<()> {
     let inbox = client.new_inbox();
     let mut answers = client.subscribe(inbox.clone()).await.ok()?;
@@ -188,7 +188,7 @@ fn note(event: &async_nats::Event, interruptions: &broadcast::Sender<()>, warned
             metrics::counter!("trireme_bus_slow_consumer_total").increment(1);
             let _ = interruptions.send(());
         }
-        // Told at every attempt while the server is away.
+        // This repeats on every attempt while the server is unavailable.
         other => tracing::debug!("bus: {other}"),
     }
 }

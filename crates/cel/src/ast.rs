@@ -6,7 +6,7 @@ use crate::function::Function;
 use crate::types::{ObjectType, Type};
 use crate::value::Value;
 
-/// The names of operators, as messages have them.
+/// The operators' names, as they appear in messages.
 pub(crate) mod operator {
     pub(crate) const IF: &str = "_?_:_";
     pub(crate) const AND: &str = "_&&_";
@@ -30,24 +30,24 @@ pub(crate) mod operator {
     pub(crate) const NOT_STRICTLY_FALSE: &str = "@not_strictly_false";
 }
 
-/// A node: what it is, where it begins, and its type once it is checked.
+/// A node: its kind, its position and, once checked, its type.
 #[derive(Debug, Clone)]
 pub(crate) struct Expr {
-    /// In characters from the start. Of an operator or a call it is the operator's or the bracket's place.
+    /// The offset in characters. For an operator or a call, that of the operator or the bracket.
     pub(crate) at: u32,
     pub(crate) kind: Kind,
     pub(crate) ty: Type,
-    /// How many nodes lie below each other, this one counted: what is too deep is refused by the parser, so that all who walk the
-    /// tree may recurse.
+    /// The height of the subtree, including this node. The parser rejects trees that are too deep, so walkers may
+    /// recurse.
     pub(crate) height: u16,
-    /// How many nodes there are, this one counted.
+    /// The number of nodes in the subtree, including this one.
     pub(crate) count: u32,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) enum Kind {
     Literal(Value),
-    /// A variable of the environment, or of a comprehension around it.
+    /// A variable of the environment or of an enclosing comprehension.
     Ident(Arc<str>),
     Select {
         operand: Box<Expr>,
@@ -76,13 +76,13 @@ pub(crate) enum Access {
     Optional,
 }
 
-/// A function or an operator and what it is given.
+/// A call of a function or operator, with its arguments.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub(crate) function: Arc<str>,
     pub(crate) target: Option<Box<Expr>>,
     pub(crate) args: Vec<Expr>,
-    /// The function and which of its overloads fit, after the check.
+    /// The function and its matching overloads, set by the checker.
     pub(crate) resolved: Option<(Arc<Function>, Vec<usize>)>,
 }
 
@@ -101,20 +101,20 @@ pub(crate) struct Entry {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Field {
-    /// The place of its colon.
+    /// The position of its colon.
     pub(crate) at: u32,
     pub(crate) name: Arc<str>,
     pub(crate) value: Expr,
     pub(crate) optional: bool,
 }
 
-/// What macros become: while `condition` holds, `step` makes the next accumulator of each element.
+/// An expanded macro: while `condition` holds, `step` computes the next accumulator from each element.
 #[derive(Debug, Clone)]
 pub(crate) struct Fold {
     pub(crate) range: Expr,
     /// Names the element; with `second` the index or key.
     pub(crate) variable: Arc<str>,
-    /// Names the element or value, of macros with two variables.
+    /// Names the element or value in two-variable macros.
     pub(crate) second: Option<Arc<str>>,
     pub(crate) accumulator: Arc<str>,
     pub(crate) init: Expr,
@@ -152,7 +152,7 @@ impl Expr {
         Self::new(at, Kind::Call(Call { function: function.into(), target, args, resolved: None }))
     }
 
-    /// Calls `visit` with each node directly below.
+    /// Calls `visit` on each child.
     pub(crate) fn children<'a>(&'a self, visit: &mut dyn FnMut(&'a Self)) {
         match &self.kind {
             Kind::Literal(_) | Kind::Ident(_) => {}

@@ -11,7 +11,7 @@ use crate::library;
 use crate::syntax::parse;
 use crate::types::{ObjectType, Type};
 
-/// Finds the type of objects that an expression makes by its name.
+/// Looks up an object type that an expression constructs, by name.
 pub type FindObject = fn(&str) -> Option<Arc<ObjectType>>;
 
 /// The functions, variables and types that an expression can use. Cheap to clone.
@@ -36,7 +36,7 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Arc<Function>>> = LazyLock::new
 });
 
 impl Env {
-    /// The functions that Kubernetes has, and no variables.
+    /// An environment with Kubernetes' functions and no variables.
     #[must_use]
     pub fn kubernetes() -> Self {
         Self { functions: &FUNCTIONS, variables: BTreeMap::new(), objects: None, binds: false }
@@ -49,28 +49,28 @@ impl Env {
         self
     }
 
-    /// Takes a variable away.
+    /// Removes a variable.
     #[must_use]
     pub fn without(mut self, name: &str) -> Self {
         self.variables.remove(name);
         self
     }
 
-    /// Lets expressions make objects, `Name{field: value}`, and paths of patches with `jsonpatch.escapeKey`.
+    /// Enables object construction, `Name{field: value}`, and `jsonpatch.escapeKey` for patch paths.
     #[must_use]
     pub fn objects(mut self, find: FindObject) -> Self {
         self.objects = Some(find);
         self
     }
 
-    /// Lets expressions name values: `cel.bind(name, value, expression)`.
+    /// Enables `cel.bind(name, value, expression)`.
     #[must_use]
     pub fn bindings(mut self) -> Self {
         self.binds = true;
         self
     }
 
-    /// Reads and checks an expression.
+    /// Parses and type-checks an expression.
     pub fn compile(&self, source: &str) -> Result<Expression, Error> {
         let mut tree = parse(source, self.binds).map_err(Error::Compile)?;
         check(self, source, &mut tree).map_err(Error::Compile)?;

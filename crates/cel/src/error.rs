@@ -4,51 +4,51 @@ use std::sync::Arc;
 
 use crate::source::Issues;
 
-/// What can go wrong with an expression.
+/// An error in an expression.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// It is no expression, or its types do not fit.
+    /// A syntax or type error.
     #[error("{0}")]
     Compile(Issues),
-    /// Its types fit, and yet it can't run: a regular expression that is written out is none.
+    /// The expression type-checks but cannot run, because a literal regular expression is invalid.
     #[error("{0}")]
     Program(Arc<str>),
-    /// It has no value for what it was given. Logical operators may make up for it.
+    /// Evaluation failed for this input. Logical operators may absorb the error.
     #[error("{0}")]
     Evaluate(Arc<str>),
-    /// It took more than it may: nothing makes up for that.
+    /// The cost limit was exceeded. No operator absorbs this.
     #[error("operation cancelled: actual cost limit exceeded")]
     Cost,
-    /// Nobody waits for its value any more: nothing makes up for that either.
+    /// The evaluation was cancelled. No operator absorbs this.
     #[error("operation interrupted: context deadline exceeded")]
     Interrupted,
 }
 
 impl Error {
-    /// An evaluation that failed.
+    /// An evaluation error.
     pub fn evaluate(message: impl Into<Arc<str>>) -> Self {
         Self::Evaluate(message.into())
     }
 
-    /// Why an expression is refused, as Kubernetes tells it.
+    /// Kubernetes' message for a rejected expression.
     #[must_use]
     pub fn refusal(&self) -> String {
         let step = if matches!(self, Self::Program(_)) { "program instantiation" } else { "compilation" };
         format!("{step} failed: {self}")
     }
 
-    /// Whether it ends everything, and not only what failed of it.
+    /// Whether it aborts the whole evaluation, rather than one subexpression.
     pub(crate) fn is_final(&self) -> bool {
         matches!(self, Self::Cost | Self::Interrupted)
     }
 
-    /// No variant of the function takes these values.
+    /// No overload of the function accepts these values.
     #[must_use]
     pub fn no_such_overload() -> Self {
         Self::evaluate("no such overload")
     }
 
-    /// A value that is no value of another type.
+    /// A failed type conversion.
     #[must_use]
     pub fn conversion(from: &str, to: &str) -> Self {
         Self::evaluate(format!("type conversion error from '{from}' to '{to}'"))

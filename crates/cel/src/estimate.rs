@@ -7,12 +7,12 @@ use crate::function::Known;
 use crate::types::{OPTIONAL, Type};
 use crate::value::Value;
 
-/// From the least to the most.
+/// An inclusive range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
-    /// The least.
+    /// The minimum.
     pub min: u64,
-    /// The most.
+    /// The maximum.
     pub max: u64,
 }
 
@@ -37,39 +37,39 @@ impl Range {
         Self { min: self.min.min(other.min), max: self.max.max(other.max) }
     }
 
-    /// What `rule` makes of both ends.
+    /// Applies `rule` to both ends.
     pub(crate) fn by(self, rule: fn(u64) -> u64) -> Self {
         Self { min: rule(self.min), max: rule(self.max) }
     }
 }
 
-/// How large variables can be.
+/// The size bounds of variables.
 pub trait Sizes {
-    /// The most characters, bytes, elements or entries that the value at `path` has; none if that is not known.
+    /// The maximum number of characters, bytes, elements or entries of the value at `path`; `None` if unknown.
     ///
-    /// A path begins with a variable's name, then come fields; `@items` are the elements of a list, `@keys` and `@values` those
-    /// of a map.
+    /// A path is a variable's name followed by fields. `@items` selects a list's elements, and `@keys` and `@values`
+    /// those of a map.
     fn max(&self, path: &[Rc<str>]) -> Option<u64>;
 }
 
-/// Sizes of which nothing is known.
+/// All sizes are unknown.
 impl Sizes for () {
     fn max(&self, _: &[Rc<str>]) -> Option<u64> {
         None
     }
 }
 
-/// What an expression costs at least and at most.
+/// Estimates an expression's minimum and maximum cost.
 pub(crate) fn estimate(expr: &Expr, sizes: &dyn Sizes) -> Range {
     Estimator { sizes, locals: Vec::new() }.of(expr).cost
 }
 
-/// What is known of a node.
+/// The estimate for a node.
 #[derive(Debug, Clone)]
 struct Node {
     cost: Range,
     size: Option<Range>,
-    /// Of its keys and its elements, where it was made by the expression itself.
+    /// The sizes of its keys and elements, if the expression itself built it.
     inside: Option<(Range, Range)>,
     path: Vec<Rc<str>>,
 }
@@ -83,8 +83,8 @@ impl Node {
         self.size.unwrap_or(Range::UNKNOWN)
     }
 
-    /// The place of what is below it. Below what has no place the step stands where a variable's name would, as in cel-go. So a part
-    /// of `self.split('/')` counts as large as `self`, and definitions count on that.
+    /// The path of a child. As in cel-go, if the node has no path, the step takes the place of the variable's name. So
+    /// an element of `self.split('/')` is estimated to be as large as `self`, and CRDs rely on that.
     fn below(&self, step: &str) -> Vec<Rc<str>> {
         self.path.iter().cloned().chain([step.into()]).collect()
     }
@@ -145,7 +145,7 @@ impl Estimator<'_> {
         node
     }
 
-    /// The size that was told for a path.
+    /// The size bound given for a path.
     fn told(&self, path: &[Rc<str>]) -> Option<u64> {
         if path.is_empty() { None } else { self.sizes.max(path) }
     }
@@ -154,7 +154,7 @@ impl Estimator<'_> {
         let args: Vec<Node> = call.target.as_deref().into_iter().chain(&call.args).map(|arg| self.of(arg)).collect();
         let paid = args.iter().fold(Range::ZERO, |sum, arg| sum.plus(arg.cost));
         match (&*call.function, args.as_slice()) {
-            // Those after the first are not always looked at.
+            // Operands after the first may be short-circuited.
             (operator::AND | operator::OR, [first, ..]) => Node::costs(Range { min: first.cost.min, max: paid.max }),
             (operator::IF, [condition, yes, no]) => Node {
                 size: Some(yes.size().or(no.size())),
@@ -179,7 +179,7 @@ impl Estimator<'_> {
         }
     }
 
-    /// The dearest and the cheapest of the overloads that a call can mean.
+    /// The cost range over all overloads that a call may resolve to.
     fn overloads(&self, call: &Call, args: &[Node], paid: Range) -> Node {
         let Some((function, fitting)) = &call.resolved else { return Node::costs(paid) };
         let exprs = call.target.as_deref().into_iter().chain(&call.args);
@@ -255,7 +255,7 @@ impl Estimator<'_> {
         }
         let cost = paid.plus(result.cost).plus(range.size().times(turn.plus(step.cost)));
         match fold.init.kind {
-            // Each turn adds an element, or none.
+            // Each iteration adds at most one element.
             Kind::List(_) | Kind::Map(_) => Node { size: Some(range.size()), inside: step.inside, ..Node::costs(cost) },
             _ => Node { size: init.size, ..Node::costs(cost) },
         }
@@ -266,7 +266,7 @@ fn literal_size(value: &Value) -> Range {
     Range::exactly(value.size())
 }
 
-/// How large values of a type are, if the type tells.
+/// The size of a type's values, if the type determines it.
 fn size_of(ty: &Type) -> Option<Range> {
     match ty {
         Type::Null

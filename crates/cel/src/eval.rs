@@ -15,20 +15,20 @@ use crate::program::{FoldNode, Node, Variables, container};
 use crate::types::{OPTIONAL, Type};
 use crate::value::{Key, ListKind, Value};
 
-/// What making a list, a map and an object costs.
+/// The costs of creating a list, a map and an object.
 const LIST: u64 = 10;
 const MAP: u64 = 30;
 const OBJECT: u64 = 40;
-/// The [weight](Value) that an evaluation may hold at once. Cost does not bound it: `flatten` and `+` make millions of elements
-/// nearly for free.
+/// The maximum [weight](Value) that an evaluation may hold at once. Cost does not bound it: `flatten` and `+` create
+/// millions of elements almost for free.
 const MOST_HELD: u64 = 2 * LARGEST;
 
-/// A variable of a loop, or a value with a name.
+/// A comprehension variable or a bound value.
 enum Local<'a> {
     Known(Result<Value, Error>),
-    /// Nobody has asked for it yet.
+    /// Not evaluated yet.
     Waits(&'a Node),
-    /// Somebody has, and so much of its weight was made for that.
+    /// Evaluated, with the weight that was allocated for it.
     Computed(Result<Value, Error>, u64),
 }
 
@@ -36,11 +36,11 @@ enum Local<'a> {
 pub(crate) struct Run<'a> {
     variables: &'a dyn Variables,
     meter: &'a mut Meter,
-    /// What has a name around a step, the innermost last.
+    /// The variables in scope, innermost last.
     locals: Vec<Local<'a>>,
-    /// The weight of the values that were made and that the steps around this one still hold.
+    /// The weight of the allocated values that the enclosing steps still hold.
     held: u64,
-    /// The same of those that are [`Local::Computed`].
+    /// The same for the values in [`Local::Computed`].
     named: u64,
 }
 
@@ -56,7 +56,7 @@ impl<'a> Run<'a> {
         if self.held + self.named > MOST_HELD { Err(Error::Cost) } else { value }
     }
 
-    /// Of what was made since so much was held, no more is left than `result` can hold.
+    /// Releases the weight allocated since `before`, except what `result` can still hold.
     fn release(&mut self, before: u64, result: &Result<Value, Error>) {
         self.held = self.held.min(before.saturating_add(result.as_ref().map_or(0, Value::weight)));
     }
@@ -175,7 +175,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Charges what a step costs, whether its `part` has a value or failed: upstream counts errors like values.
+    /// Charges a step's cost whether or not `part` failed, since upstream counts errors like values.
     fn paid<T>(&mut self, cost: u64, part: Result<T, Error>) -> Result<T, Error> {
         if !matches!(&part, Err(error) if error.is_final()) {
             self.meter.charge(cost)?;
@@ -183,7 +183,7 @@ impl<'a> Run<'a> {
         part
     }
 
-    /// What a step of a look-up that costs so much goes on from. That the look-up began is paid for in any case.
+    /// Evaluates the operand of a lookup step that costs `cost`. The start of the lookup is charged in any case.
     fn operand(&mut self, node: &'a Node, cost: u64) -> Result<Value, Error> {
         self.value(node).or_else(|error| self.paid(cost.saturating_sub(1), Err(error)))
     }
@@ -209,7 +209,7 @@ impl<'a> Run<'a> {
         Ok(map)
     }
 
-    /// What has a name. A value that waits is computed now, among the names that were there when it got its own.
+    /// Reads a local. A lazy value is evaluated now, in the scope in which it was bound.
     fn local(&mut self, place: usize) -> Result<Value, Error> {
         let node = match self.locals.get(place) {
             Some(Local::Known(value) | Local::Computed(value, _)) => return value.clone(),
@@ -228,7 +228,7 @@ impl<'a> Run<'a> {
         value
     }
 
-    /// Takes what a loop has made so far, so that it can be changed in place. The loop puts the result back.
+    /// Takes a loop's accumulator, so that it can be modified in place. The loop puts the result back.
     fn take(&mut self, place: usize) -> Result<Value, Error> {
         match self.locals.get_mut(place) {
             Some(Local::Known(value)) => std::mem::replace(value, Ok(Value::Null)),
@@ -236,7 +236,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Terms joined by `||` (`decisive` is true) or `&&`: one that is decisive decides, whatever others fail of.
+    /// Evaluates terms joined by `||` (`decisive` is true) or `&&`. A decisive term determines the result even if
+    /// others fail.
     fn logical(&mut self, terms: &'a [Node], decisive: bool) -> Result<Value, Error> {
         let mut failed = None;
         for term in terms {
@@ -251,7 +252,7 @@ impl<'a> Run<'a> {
         failed.map_or(Ok(Value::Bool(!decisive)), Err)
     }
 
-    /// One step of a look-up, paid for unless it ends at an optional that is not there.
+    /// One lookup step, which is charged unless it ends at an empty optional.
     fn step(&mut self, operand: &Value, key: &Value, optional: bool, cost: u64) -> Result<Value, Error> {
         if !optional && !matches!(operand, Value::Optional(_)) {
             self.meter.charge(cost)?;
@@ -263,7 +264,7 @@ impl<'a> Run<'a> {
         Ok(found)
     }
 
-    /// What is there for a field, key or index of `operand`. What is selected of an optional is optional.
+    /// Looks up a field, key or index of `operand`. Selecting from an optional gives an optional.
     fn found(&mut self, operand: &Value, key: &Value, optional: bool) -> Result<Value, Error> {
         match operand {
             Value::Optional(None) => return Ok(Value::Optional(None)),
@@ -279,7 +280,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// What is there for a key; none if there is nothing. What can have no keys has none if that is only `tested`.
+    /// Looks up a key; `None` if it is absent. If the key is only `tested`, a value that cannot have keys also gives
+    /// `None`.
     fn find(&mut self, operand: &Value, key: &Value, tested: bool) -> Result<Option<Value>, Error> {
         match (operand, key) {
             (Value::Map(map), key) => Ok(map.get(&Key::new(key)?).cloned()),
@@ -303,7 +305,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Calls the overload that takes these arguments. What fails before it is called is paid for like a call.
+    /// Calls the overload that accepts these arguments. A failure before the call is charged like a call.
     fn call(
         &mut self,
         function: &Function,
@@ -320,7 +322,7 @@ impl<'a> Run<'a> {
                     sizes.push(value.size());
                     args.push(value);
                 }
-                // Nobody looks at those behind it, and so nothing says what the call would cost.
+                // The remaining arguments are not evaluated, so the call's cost is unknown.
                 Err(error) if stops && sizes.len() + 1 < nodes.len() => return Err(error),
                 Err(error) => {
                     sizes.push(1);
@@ -339,14 +341,14 @@ impl<'a> Run<'a> {
         let cost = match &overload {
             _ if fitting.len() > 1 && function.is_priced_by_overload() => 1,
             Ok(overload) => (overload.price)(&sizes),
-            // At least one: some take what they cost while they run.
+            // At least one, since some overloads charge their cost while they run.
             Err(_) => fitting.iter().find_map(known).map_or(1, |overload| (overload.price)(&sizes).max(1)),
         };
         self.meter.charge(cost)?;
         let overload = overload?;
         let result = match (overload.search, args.as_slice()) {
             (Some(search), [_, Value::String(text), ..]) => {
-                // As upstream has it, compiling costs nothing beside the search: what ends too much of it is the deadline.
+                // As upstream, compiling adds no cost to the search, so only the deadline bounds it.
                 self.meter.go_on()?;
                 search(crate::pattern(text).as_deref().map_err(Clone::clone), &args, self.meter)?
             }
@@ -355,13 +357,13 @@ impl<'a> Run<'a> {
         self.made(result)
     }
 
-    /// A new value, which is held from now on.
+    /// Accounts for a newly allocated value.
     fn made(&mut self, value: Value) -> Result<Value, Error> {
         self.held = self.held.saturating_add(value.weight());
         self.grown(value)
     }
 
-    /// A value, paid for if it is larger than any that came from outside. None is deeper: whoever walks over it may recurse.
+    /// Charges for a value that is larger than any input could be. Depth is limited too, so that walkers may recurse.
     fn grown(&mut self, value: Value) -> Result<Value, Error> {
         self.meter.grow(value.weight())?;
         if value.height() > KEPT_DEPTH {
@@ -396,8 +398,8 @@ impl<'a> Run<'a> {
         result
     }
 
-    /// One turn of a loop, with what its variables are. It ends the loop with an error, or without one when the condition no
-    /// longer holds. `before` is what was held without the loop.
+    /// Runs one loop iteration with these variable values. It ends the loop on an error, or when the condition no
+    /// longer holds. `before` is the weight held outside the loop.
     fn turn(
         &mut self,
         fold: &'a FoldNode,
@@ -420,7 +422,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// A result that a loop can keep, unless everything ends with it.
+/// Separates errors that abort the evaluation from results that a loop can carry.
 fn settled(result: Result<Value, Error>) -> Result<Result<Value, Error>, Error> {
     match result {
         Err(error) if error.is_final() => Err(error),
@@ -428,7 +430,7 @@ fn settled(result: Result<Value, Error>) -> Result<Result<Value, Error>, Error> 
     }
 }
 
-/// What is put into a list, map or object: nothing for an optional without a value.
+/// The value to put into a list, map or object; `None` for an empty optional.
 fn present(value: Value, optional: bool, what: &str) -> Result<Option<Value>, Error> {
     match value {
         value if !optional => Ok(Some(value)),
@@ -437,7 +439,7 @@ fn present(value: Value, optional: bool, what: &str) -> Result<Option<Value>, Er
     }
 }
 
-/// What is said where no overload takes these values.
+/// The error for when no overload accepts these values.
 fn unfit(function: &Function, args: &[Value]) -> Error {
     if function.name.starts_with(['_', '!', '-', '@']) {
         return Error::no_such_overload();
@@ -446,12 +448,12 @@ fn unfit(function: &Function, args: &[Value]) -> Error {
     Error::evaluate(format!("no such overload: {}({})", function.name, types.join(", ")))
 }
 
-/// Whether an overload takes these values.
+/// Whether an overload accepts these values.
 fn takes(overload: &Overload, args: &[Value]) -> bool {
     overload.params.len() == args.len() && overload.params.iter().zip(args).all(|(param, arg)| admits(param, arg))
 }
 
-/// Whether a value is of a type, as far as that can be told without looking at everything in it.
+/// Whether a value has a type, as far as a shallow check can tell.
 fn admits(ty: &Type, value: &Value) -> bool {
     match (ty, value) {
         (Type::Dyn | Type::Param(_), _)

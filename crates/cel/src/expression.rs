@@ -7,7 +7,8 @@ use crate::estimate::{Range, Sizes, estimate};
 use crate::program::Program;
 use crate::types::Type;
 
-/// A checked expression: what it gives, what it names, what it may cost. [`Expression::program`] makes it run.
+/// A type-checked expression, with its result type, references and estimated cost. [`Expression::program`] makes it
+/// executable.
 #[derive(Debug, Clone)]
 pub struct Expression {
     source: Arc<str>,
@@ -25,7 +26,7 @@ impl Expression {
         &self.tree.ty
     }
 
-    /// Whether it names this variable.
+    /// Whether it references this variable.
     #[must_use]
     pub fn uses(&self, variable: &str) -> bool {
         fn names(expr: &Expr, variable: &str) -> bool {
@@ -50,7 +51,7 @@ impl Expression {
         found(&self.tree, variable, field)
     }
 
-    /// What one evaluation costs at least and at most, when variables are no larger than `sizes` says.
+    /// The minimum and maximum cost of one evaluation, given the variables' size bounds in `sizes`.
     #[must_use]
     pub fn cost(&self, sizes: &dyn Sizes) -> Range {
         estimate(&self.tree, sizes)

@@ -10,57 +10,60 @@ use crate::meter::Meter;
 use crate::types::Type;
 use crate::value::Value;
 
-/// What an overload does with its arguments, the target first. They have the types of its signature.
+/// An overload's implementation. The arguments, target first, have the types of its signature.
 ///
-/// Its [price](Overload::price) is paid already; only what costs more than its arguments' sizes tell takes it from the meter.
+/// Its [price](Overload::price) is already charged. It uses the meter only for cost that the argument sizes do not
+/// determine.
 pub(crate) type Body = fn(&[Value], &mut Meter) -> Result<Value, Error>;
 
-/// What an overload does whose second argument is a regular expression: it is given that, or why it is none, and all arguments.
+/// The implementation of an overload whose second argument is a regular expression. It receives the compiled pattern or
+/// its error, and all arguments.
 pub(crate) type Search = fn(Result<&Regex, Error>, &[Value], &mut Meter) -> Result<Value, Error>;
 
-/// What a call costs, by the sizes of its arguments (the target first). It must not fall when a size grows: the same rule
-/// prices a call that is made and the dearest call that an expression could make.
+/// A call's cost from its argument sizes (target first). It must be monotonic, since the same rule prices both an
+/// actual call and an expression's worst case.
 pub(crate) type Price = fn(&[u64]) -> u64;
 
 /// What an estimate knows of an argument.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Known {
-    /// How much there is of it.
+    /// Its size.
     pub(crate) size: Range,
-    /// How much there is of each of its elements, if these are texts or bytes.
+    /// The size of each element, if they are strings or bytes.
     pub(crate) texts: Option<Range>,
-    /// The number that is written there, if one is.
+    /// Its value, if it is a number literal.
     pub(crate) number: Option<u64>,
 }
 
-/// What a call may cost, and how large its result may be, by what is known of its arguments.
+/// Estimates a call's cost and result size from its arguments.
 pub(crate) type Estimate = fn(&[Known]) -> (Range, Option<Range>);
 
 /// A function or an operator.
 #[derive(Debug, Clone)]
 pub(crate) struct Function {
-    /// As an expression calls it: `size`, `ip.isCanonical`, `_+_`.
+    /// Its name in expressions: `size`, `ip.isCanonical`, `_+_`.
     pub(crate) name: &'static str,
-    /// For which types.
+    /// Its overloads.
     pub(crate) overloads: Vec<Overload>,
 }
 
-/// A function for arguments of certain types.
+/// One overload of a function.
 #[derive(Clone)]
 pub(crate) struct Overload {
     /// Whether it is called as `target.function(…)`.
     pub(crate) member: bool,
-    /// The types it takes, the target first. [`Type::Param`]s stand for any type, the same one wherever they are repeated.
+    /// The parameter types, target first. A [`Type::Param`] matches any type, and the same type wherever it is
+    /// repeated.
     pub(crate) params: Vec<Type>,
-    /// What it gives.
+    /// The result type.
     pub(crate) result: Type,
-    /// What it does.
+    /// The implementation.
     pub(crate) body: Body,
-    /// What it does instead, if it searches for a regular expression.
+    /// The implementation to use instead if it searches for a regular expression.
     pub(crate) search: Option<Search>,
-    /// What it costs.
+    /// The cost of a call.
     pub(crate) price: Price,
-    /// How large the result may be, by the sizes of the arguments; none if that is not known, or if it has no size.
+    /// The maximum result size from the argument sizes; `None` if it is unknown or the result has no size.
     pub(crate) grows: Option<Price>,
     /// Upstream's estimate, where it does not follow from the price.
     pub(crate) estimate: Option<Estimate>,
@@ -85,7 +88,7 @@ impl Function {
         self.with(true, params, result, body)
     }
 
-    /// Has the overload added last search for the regular expression that its second argument is.
+    /// Makes the last added overload search for the regular expression in its second argument.
     #[must_use]
     pub(crate) fn searching(mut self, search: Search) -> Self {
         if let Some(last) = self.overloads.last_mut() {
@@ -112,7 +115,7 @@ impl Function {
         self
     }
 
-    /// Sets what the overload added last is estimated to cost.
+    /// Sets the cost estimate of the overload added last.
     #[must_use]
     pub(crate) fn estimated(mut self, estimate: Estimate) -> Self {
         if let Some(last) = self.overloads.last_mut() {
@@ -121,14 +124,14 @@ impl Function {
         self
     }
 
-    /// Whether it is cel-go that prices it, by the overload that the checker found. Where it found several, a call costs 1;
-    /// Kubernetes prices its own functions by their names.
+    /// Whether cel-go prices it, by the overload that the checker resolved; if several remain, a call costs 1.
+    /// Kubernetes prices its own functions by name.
     pub(crate) fn is_priced_by_overload(&self) -> bool {
         self.name.starts_with(['_', '@']) || matches!(self.name, "bytes" | "sort" | "string")
     }
 
-    /// Whether a call ends at the first argument that fails, without a look at those behind it. In cel-go that is so but for operators
-    /// and for functions of up to two arguments of which the checker left one overload.
+    /// Whether a call stops at the first failing argument, without evaluating the rest. cel-go does so except for
+    /// operators, and for functions of up to two arguments that the checker resolved to one overload.
     pub(crate) fn stops_early(&self, fitting: usize, args: usize) -> bool {
         args > 2 || self.name == "format" || (fitting > 1 && !self.name.starts_with(['_', '@', '!', '-']))
     }
@@ -152,7 +155,7 @@ impl fmt::Debug for Overload {
     }
 }
 
-/// Common prices, as cel-go has them.
+/// Common prices, as in cel-go.
 pub(crate) mod price {
     /// Reading `size` characters, bytes or elements of text: a tenth each, rounded up.
     #[must_use]

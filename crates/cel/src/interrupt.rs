@@ -1,22 +1,21 @@
-//! Cancels an evaluation whose caller has gone.
+//! Cancels an evaluation whose result is no longer needed.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Says whether an evaluation is to end because nobody waits for its value any more. Clones ask the same; by default nothing
-/// interrupts.
+/// Signals that an evaluation is cancelled. Clones share the condition. The default never interrupts.
 #[derive(Clone, Default)]
 pub struct Interrupt(Option<Arc<dyn Fn() -> bool + Send + Sync>>);
 
 impl Interrupt {
-    /// Interrupts once `is_over` says so. It is asked often and should not take long.
+    /// Interrupts once `is_over` returns true. It is called often and should be fast.
     #[must_use]
     pub fn when(is_over: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(is_over)))
     }
 
-    /// Interrupts once so much time has passed.
+    /// Interrupts after a timeout.
     #[must_use]
     pub fn after(patience: Duration) -> Self {
         let begun = Instant::now();

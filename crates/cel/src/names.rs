@@ -3,7 +3,7 @@
 
 use crate::is_keyword;
 
-/// What expressions call the field `name`; none if they have no way to.
+/// Escapes a field name for use in expressions; `None` if it cannot be escaped.
 #[must_use]
 pub fn escape(name: &str) -> Option<String> {
     if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
@@ -29,7 +29,7 @@ pub fn escape(name: &str) -> Option<String> {
     Some(escaped)
 }
 
-/// The field that expressions mean by `name`, if that is the escaped form of another.
+/// Unescapes a field name; `None` if `name` is not an escaped form.
 #[must_use]
 pub fn unescape(name: &str) -> Option<String> {
     let (mut plain, mut rest) = (String::with_capacity(name.len()), name);
@@ -38,7 +38,7 @@ pub fn unescape(name: &str) -> Option<String> {
         let length = behind.find('_').unwrap_or(behind.len());
         let word = &behind[..length];
         if word.is_empty() || !behind[length..].starts_with("__") {
-            // Nothing escaped begins here, but it may at the next character.
+            // No escape starts here, but one may start at the next character.
             plain.push_str(&rest[..=at]);
             rest = &rest[at + 1..];
             continue;

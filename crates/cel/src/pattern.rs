@@ -11,21 +11,21 @@ use regex_automata::util::syntax;
 
 use crate::error::Error;
 
-/// The bytes that the automaton of one expression may take.
+/// The maximum size of one compiled pattern, in bytes.
 const LARGEST: usize = 32 << 20;
-/// What searches may remember of one, in bytes. It is counted as taken.
+/// The size of one pattern's search cache, in bytes. It is counted as fully used.
 const SCRATCH: usize = 128 << 10;
-/// The bytes of all that are kept.
+/// The cache's capacity, in bytes.
 const CAPACITY: usize = 256 << 20;
 
-/// An expression, or why a text is none: finding that out takes as long.
+/// A compiled pattern or its error. Errors are cached too, since they take as long to compute.
 type Compiled = Result<Arc<Regex>, Error>;
 
-/// What texts were compiled to. The oldest make room.
+/// The cache of compiled patterns. The oldest are evicted first.
 #[derive(Default)]
 struct Cache {
     known: HashMap<Arc<str>, Compiled>,
-    /// The texts in the order in which they came, each with the bytes that it takes.
+    /// The patterns in insertion order, each with its size in bytes.
     arrivals: VecDeque<(Arc<str>, usize)>,
     bytes: usize,
 }
@@ -33,7 +33,7 @@ struct Cache {
 impl Cache {
     fn insert(&mut self, pattern: &str, compiled: Compiled, size: usize) {
         let pattern = Arc::<str>::from(pattern);
-        // Two may have compiled it at once.
+        // Two threads may have compiled it concurrently.
         if self.known.insert(pattern.clone(), compiled).is_some() {
             return;
         }
@@ -48,10 +48,10 @@ impl Cache {
     }
 }
 
-/// The regular expression that `pattern` is, in the syntax of Go.
+/// Compiles a regular expression in Go's syntax.
 ///
 /// # Errors
-/// It is none, or takes more than 32 MiB.
+/// The pattern is invalid, or takes more than 32 MiB.
 pub fn compile(pattern: &str) -> Result<Arc<Regex>, Error> {
     static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
     let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -74,7 +74,8 @@ fn build(pattern: &str) -> Compiled {
     })
 }
 
-/// A pattern of Go's in the syntax of the crate: there `\d` and its like mean ASCII, and a class has no classes inside.
+/// Translates a Go pattern into the regex crate's syntax. In Go, `\d` and similar classes are ASCII-only, and classes
+/// do not nest.
 fn translated(pattern: &str) -> String {
     let mut out = String::with_capacity(pattern.len());
     let mut in_class = false;
@@ -116,7 +117,7 @@ fn translated(pattern: &str) -> String {
                 in_class = true;
                 out.push('[');
                 out.extend(characters.next_if_eq(&'^'));
-                // What comes first does not end the class.
+                // A leading `]` does not close the class.
                 if characters.next_if_eq(&']').is_some() {
                     out.push_str(r"\]");
                 }
@@ -143,7 +144,7 @@ fn translated(pattern: &str) -> String {
     out
 }
 
-/// Whether a count follows its bracket: `3}`, `3,}`, `3,5}`. In Go the bracket is a character like others if not.
+/// Whether a repetition count follows a `{`: `3}`, `3,}`, `3,5}`. If not, Go treats the brace as a literal.
 fn is_count(mut rest: impl Iterator<Item = char>) -> bool {
     let (mut digits, mut next) = (0, rest.next());
     while next.is_some_and(|c| c.is_ascii_digit()) {
@@ -171,7 +172,7 @@ mod tests {
             ("^[]a]+$", "]a", true),
             ("^[^]a]+$", "bc", true),
             ("^[[:alpha:]&&]+$", "a&", true),
-            // What definitions for AWS say of a tag.
+            // The pattern for a tag in AWS's CRDs.
             (r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,256}$", "größe 1", true),
             ("^a.c$", "abc", true),
             (r"^{\p{Lu}{2}}$", "{AB}", true),
@@ -181,7 +182,7 @@ mod tests {
         assert!(compile("(").unwrap_err().to_string().starts_with("error parsing regexp: "));
     }
 
-    /// It is said as Go says it, which has room for more.
+    /// The message is Go's, although Go's limit is higher.
     #[test]
     fn what_is_too_large_is_refused() {
         let pattern = r"\p{L}{1,1000}";

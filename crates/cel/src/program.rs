@@ -18,7 +18,7 @@ use crate::value::{Index, Key, List, ListKind, Map, Value};
 
 /// The values of an expression's variables.
 pub trait Variables {
-    /// The value of a variable; none if it has none.
+    /// The value of a variable; `None` if it is unset.
     fn get(&self, name: &str) -> Option<Value>;
 }
 
@@ -29,7 +29,7 @@ impl<const N: usize> Variables for [(&str, Value); N] {
     }
 }
 
-/// An expression that runs.
+/// An executable expression.
 #[derive(Clone)]
 pub struct Program {
     source: Arc<str>,
@@ -42,13 +42,13 @@ impl Program {
         Self { source, root: Arc::new(planner.node(tree)) }
     }
 
-    /// The text that it was made of.
+    /// Its source text.
     #[must_use]
     pub fn source(&self) -> &str {
         &self.source
     }
 
-    /// Its value for these variables. What it costs is taken from `meter`.
+    /// Evaluates it with these variables, charging the cost to `meter`.
     pub fn evaluate(&self, variables: &dyn Variables, meter: &mut Meter) -> Result<Value, Error> {
         meter.go_on()?;
         Run::new(variables, meter).value(&self.root)
@@ -61,7 +61,7 @@ impl fmt::Debug for Program {
     }
 }
 
-/// A step of evaluation. Variables of loops are found by how many there are around them.
+/// An evaluation step. Loop variables are addressed by their nesting depth.
 #[derive(Debug)]
 pub(crate) enum Node {
     Constant(Value),
@@ -99,7 +99,7 @@ pub(crate) enum Node {
         operands: Box<[Node; 2]>,
         same: bool,
     },
-    /// `@not_strictly_false`: errors go on, too.
+    /// `@not_strictly_false`: errors also continue the loop.
     GoesOn(Box<Node>),
     /// `a.or(b)`, or `a.orValue(b)` if `plain`.
     Otherwise {
@@ -110,7 +110,7 @@ pub(crate) enum Node {
         function: Arc<Function>,
         fitting: Vec<usize>,
         args: Vec<Node>,
-        /// Whether it searches for a regular expression that is written out.
+        /// Whether it searches for a literal regular expression.
         has_pattern: bool,
     },
     List(Vec<(Node, bool)>),
@@ -118,18 +118,18 @@ pub(crate) enum Node {
         entries: Vec<(Node, Node, bool)>,
         object: Option<Arc<ObjectType>>,
     },
-    /// One more element in the list that a loop makes: in place, where `+` would copy it.
+    /// Appends to a loop's accumulator list in place, where `+` would copy it.
     Push {
         list: usize,
         item: Box<Node>,
     },
-    /// More entries in the map that a loop makes.
+    /// Inserts entries into a loop's accumulator map.
     Insert {
         map: usize,
         entries: Vec<Node>,
     },
     Fold(Box<FoldNode>),
-    /// A value with a name, and what that is used in. One that `waits` is computed when somebody first asks for it.
+    /// A bound value and the expression that uses it. If it `waits`, it is evaluated on first use.
     Named {
         parts: Box<[Node; 2]>,
         waits: bool,
@@ -150,7 +150,7 @@ pub(crate) struct FoldNode {
 // === impl Node ===
 
 impl Node {
-    /// What a step from here costs: where no look-up goes on, one begins.
+    /// The cost of a lookup step on this node, including starting a lookup if it is not one already.
     fn step(&self) -> u64 {
         match self {
             Self::Variable { .. } | Self::Local { .. } | Self::Select { .. } | Self::Index { .. } | Self::If(_) => 1,
@@ -158,7 +158,7 @@ impl Node {
         }
     }
 
-    /// Makes the look-up that this is a part of another one, and so nothing that begins.
+    /// Makes this lookup part of another, so that its start is not charged.
     fn join(&mut self) {
         match self {
             Self::Variable { cost, .. } | Self::Local { cost, .. } => *cost = 0,
@@ -170,7 +170,7 @@ impl Node {
         }
     }
 
-    /// Whether it is a look-up in what `c ? a : b` gives.
+    /// Whether it is a lookup in the result of `c ? a : b`.
     fn is_of_choice(&self) -> bool {
         match self {
             Self::If(_) => true,
@@ -183,7 +183,7 @@ impl Node {
         matches!(self, Self::Constant(_))
     }
 
-    /// Its value in its place, if it `is_fixed`. What has none says so to whoever evaluates it.
+    /// Folds the node into a constant if it `is_fixed`. A node that fails is left to fail at evaluation.
     fn folded(self, is_fixed: bool) -> Self {
         let nothing: [(&str, Value); 0] = [];
         match is_fixed.then(|| Run::new(&nothing, &mut Meter::new(u64::MAX)).value(&self)) {
@@ -193,15 +193,15 @@ impl Node {
     }
 }
 
-/// The functions whose value is computed beforehand if that of their argument is known.
+/// The functions that are constant-folded if their argument is constant.
 const CONVERSIONS: [&str; 10] =
     ["bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "type", "uint"];
 
 /// Resolves names.
 struct Planner {
     locals: Vec<Arc<str>>,
-    /// How high values that wait may be together. One is computed below whatever asks for it, and in no expression do more nodes lie
-    /// below each other than in the highest that there may be.
+    /// The remaining height budget for lazy values. Each is evaluated beneath the node that uses it, and the combined
+    /// depth must not exceed the maximum tree height.
     spare: u16,
 }
 
@@ -230,7 +230,7 @@ impl Planner {
                 if *how == Access::Has {
                     operand.join();
                 }
-                // Upstream takes back that a look-up began, which costs nothing where it began at a choice.
+                // Upstream refunds the start of the lookup, which costs nothing if it started at a conditional.
                 let cost = if *how == Access::Has { u64::from(!operand.is_of_choice()) } else { operand.step() };
                 Node::Select { operand, field: Value::String(field.clone()), how: *how, cost }
             }
@@ -319,7 +319,7 @@ impl Planner {
         Node::Call { function: function.clone(), fitting: fitting.clone(), args, has_pattern }.folded(is_fixed)
     }
 
-    /// The place of what a macro's loop makes, if `expr` is that.
+    /// The slot of a macro's accumulator, if `expr` refers to it.
     fn accumulator(&self, expr: &Expr) -> Option<usize> {
         match &expr.kind {
             Kind::Ident(name) if name.starts_with('@') => self.local(name),
@@ -343,7 +343,7 @@ impl Planner {
         Node::Fold(Box::new(FoldNode { range, pairs: fold.second.is_some(), init, condition, step, result }))
     }
 
-    /// A loop that never turns: it gives its first value a name.
+    /// A loop with no iterations, which only binds its initial value to a name.
     fn named(&mut self, fold: &Fold) -> Node {
         let left = self.spare.checked_sub(fold.init.height);
         self.spare = left.unwrap_or(self.spare);
@@ -355,7 +355,7 @@ impl Planner {
     }
 }
 
-/// Whether a constant is one that cel-go looks for in no time.
+/// Whether cel-go looks this constant up in constant time.
 fn is_plain(value: &Value) -> bool {
     matches!(value, Value::Bool(_) | Value::Int(_) | Value::Uint(_) | Value::Double(_) | Value::String(_))
 }

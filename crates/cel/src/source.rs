@@ -2,21 +2,21 @@
 
 use std::fmt::{self, Write};
 
-/// How many issues are told of one expression.
+/// The maximum number of issues reported per expression.
 const MAX_ISSUES: usize = 100;
 /// The longest line that is shown, in bytes.
 const MAX_SNIPPET: usize = 16384;
 
-/// One thing that is wrong.
+/// One error in an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issue {
-    /// Where, in characters from the start; none for what concerns the whole.
+    /// The offset in characters; `None` for an issue with the whole expression.
     pub at: Option<u32>,
-    /// What.
+    /// The message.
     pub message: String,
 }
 
-/// What is wrong with an expression, in the order of places.
+/// An expression's errors, in order of position.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Issues {
     source: String,
@@ -24,24 +24,24 @@ pub struct Issues {
 }
 
 impl Issues {
-    /// None yet, about this text.
+    /// An empty list for this source text.
     #[must_use]
     pub fn new(source: &str) -> Self {
         Self { source: source.to_owned(), issues: Vec::new() }
     }
 
-    /// Whether there is nothing.
+    /// Whether there are no issues.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.issues.is_empty()
     }
 
-    /// Adds one.
+    /// Adds an issue.
     pub fn add(&mut self, at: u32, message: impl Into<String>) {
         self.issues.push(Issue { at: Some(at), message: message.into() });
     }
 
-    /// Adds one about the whole.
+    /// Adds an issue without a position.
     pub fn add_general(&mut self, message: impl Into<String>) {
         self.issues.push(Issue { at: None, message: message.into() });
     }
@@ -64,7 +64,7 @@ impl fmt::Display for Issues {
     }
 }
 
-/// One issue with its line, and a mark under the place.
+/// Formats one issue with its source line and a marker under the position.
 fn show(f: &mut fmt::Formatter<'_>, source: &str, issue: &Issue) -> fmt::Result {
     let Some(at) = issue.at else {
         return write!(f, "ERROR: <input>:-1:0: {}", issue.message);

@@ -7,17 +7,17 @@ use std::sync::Arc;
 /// The type of an expression.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Type {
-    /// Known only when it runs; goes with everything.
+    /// Known only at run time; compatible with every type.
     Dyn,
-    /// Of an expression that is wrong already: nothing more is said of it.
+    /// The type of an expression that already has an error, which suppresses further errors.
     Error,
     /// `null`
     Null,
     /// `bool`
     Bool,
-    /// 64 bits with a sign.
+    /// A signed 64-bit integer.
     Int,
-    /// 64 bits without a sign.
+    /// An unsigned 64-bit integer.
     Uint,
     /// IEEE 754, 64 bits.
     Double,
@@ -25,7 +25,7 @@ pub enum Type {
     String,
     /// Bytes.
     Bytes,
-    /// A length of time, in nanoseconds.
+    /// A duration, in nanoseconds.
     Duration,
     /// A point in time.
     Timestamp,
@@ -33,24 +33,24 @@ pub enum Type {
     List(Arc<Type>),
     /// `map(K, V)`
     Map(Arc<Type>, Arc<Type>),
-    /// The type of a type: `type(T)`, or `type` when it is not known of what.
+    /// The type of a type: `type(T)`, or `type` if `T` is unknown.
     Type(Option<Arc<Type>>),
-    /// Fields by name.
+    /// An object with named fields.
     Object(Arc<ObjectType>),
-    /// A library's own, whose inside no expression reaches: `kubernetes.Quantity`, `optional_type(T)`.
+    /// An opaque library type: `kubernetes.Quantity`, `optional_type(T)`.
     Opaque(&'static str, Arc<[Type]>),
-    /// Stands for any one type in a function's signature, and for what is not known yet.
+    /// A type parameter in a function's signature, or a type variable that is not inferred yet.
     Param(Arc<str>),
 }
 
-/// A type with fields. Its name tells it from others.
+/// An object type, identified by its name.
 #[derive(Debug)]
 pub struct ObjectType {
-    /// What messages call it.
+    /// Its name in messages.
     pub name: Arc<str>,
     /// Its fields, as expressions name them.
     pub fields: BTreeMap<Arc<str>, Type>,
-    /// Whether every other field is there too, of type `dyn`.
+    /// Whether any other field is also allowed, with type `dyn`.
     pub open: bool,
 }
 
@@ -96,19 +96,19 @@ impl Type {
         Self::Opaque(OPTIONAL, Arc::new([of]))
     }
 
-    /// A library's own type.
+    /// An opaque library type.
     #[must_use]
     pub fn opaque(name: &'static str) -> Self {
         Self::Opaque(name, Arc::new([]))
     }
 
-    /// A parameter of a signature.
+    /// A type parameter.
     #[must_use]
     pub fn param(name: &str) -> Self {
         Self::Param(name.into())
     }
 
-    /// What an optional type may hold.
+    /// The type that an optional wraps.
     #[must_use]
     pub fn unwrap_optional(&self) -> Option<&Self> {
         match self {
@@ -117,18 +117,18 @@ impl Type {
         }
     }
 
-    /// Whether it goes with everything.
+    /// Whether it is compatible with every type.
     #[must_use]
     pub fn is_dyn(&self) -> bool {
         matches!(self, Self::Dyn)
     }
 
-    /// Whether nothing is to be said of it.
+    /// Whether it is `dyn` or an error, so that no type errors are reported for it.
     pub(crate) fn is_dyn_or_error(&self) -> bool {
         matches!(self, Self::Dyn | Self::Error)
     }
 
-    /// The name that `type(x)` has when it is printed, and that errors of evaluation give: parameters are left out.
+    /// The name without type parameters, as `type(x)` prints it and as evaluation errors show it.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {
@@ -153,7 +153,7 @@ impl Type {
     }
 }
 
-/// As the checker's messages have it.
+/// Formats as in the checker's messages.
 impl fmt::Display for Type {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,4 +1,4 @@
-//! What expressions cost, and that it is bounded.
+//! Tests of expression costs and their bounds.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,9 +16,8 @@ fn spent<const N: usize>(expression: &str, variables: &[(&str, Value); N]) -> u6
     meter.spent()
 }
 
-/// As `interpreter/runtimecost_test.go` of cel-go counts. The options of Kubernetes' environment (`OptOptimize`) have what is
-/// constant computed beforehand, which those tests do not do: 10 are taken off for each list of constants, 30 for each map, and
-/// looking for something in one is free.
+/// Follows cel-go's `interpreter/runtimecost_test.go`. Unlike those tests, Kubernetes' environment folds constants
+/// (`OptOptimize`), so each constant list costs 10 less, each constant map 30 less, and searching one is free.
 #[test]
 fn runtime_cost() {
     let list = |n: i64| [("x", Value::list((0..n).map(Value::Int).collect()))];
@@ -41,7 +40,7 @@ fn runtime_cost() {
         ("x['ke' + 'y']", map(json!({"key": 1})), 3),
         ("has(x.val)", nested(), 1),
         ("has(x.val.f)", nested(), 2),
-        // The comparison, and what was looked up behind the first field.
+        // The comparison, and the lookups after the first field.
         ("has((1 > 0 ? x : x).val)", nested(), 1),
         ("has((1 > 0 ? x : x).val.f)", nested(), 2),
         ("x.all(k, x[k].f > 3)", nested(), 9),
@@ -53,7 +52,7 @@ fn runtime_cost() {
         ("[1,2,3,4,5].map(x, [x, x]).filter(z, z.size() == 2)", list(0), 232 - 30),
         ("[1,2,3].all(i, i in [1,2,3].map(j, j + j))", list(0), 86 - 30),
         ("[{'k1': 1}, {'k2': 2}].all(x, true)", list(0), 77 - 70),
-        // What is not there was not looked up.
+        // Steps after an absent field are not charged.
         ("x.?val.?g.?h.orValue(1)", nested(), 2),
         ("x[?'none'].hasValue()", nested(), 2),
     ] {
@@ -63,23 +62,24 @@ fn runtime_cost() {
     assert_eq!(spent("(x > 2 ? y : y).all(z, true)", &[one, x]), 6);
 }
 
-/// By `interpreter/runtimecost.go` of cel-go: each step is counted with its value, and an error is one. Of what fails before all
-/// arguments are there nothing can be counted; where that is so stands in `interpretable.go`.
+/// Follows cel-go's `interpreter/runtimecost.go`: each step is charged when it yields a value, and an error counts as
+/// one. A call that fails before all its arguments are evaluated is not charged; `interpretable.go` shows where that
+/// happens.
 #[test]
 fn what_fails_is_paid_for() {
     let nothing = || [("x", Value::Null)];
     for (expression, cost) in [
-        // The division, and what it was for.
+        // The division, and the comparison that uses it.
         ("1 / 0 > 0 || true", 2),
         ("!(1 / 0 > 0 && false)", 3),
         ("'a'.startsWith(string(1 / 0)) || true", 3),
-        // The other side is computed, too.
+        // The other side is evaluated too.
         ("1 / 0 == 1 + 1 || true", 3),
         ("(1 / 0) + (1 + 1) > 0 || true", 4),
-        // Of three arguments those behind an error are not, and nobody knows what the call would cost.
+        // With three arguments, those after an error are not evaluated, so the call's cost is unknown.
         ("size('abc'.substring(1 / 0, 1 + 1)) > 0 || true", 3),
         ("size('abc'.substring(1 + 1, 1 / 0)) > 0 || true", 5),
-        // So it is with a pattern that was read beforehand.
+        // The same applies to a precompiled pattern.
         ("string(1 / 0).matches('a') || true", 2),
         ("[1 / 0] == [1] || true", 12),
         ("{'a': 1 / 0}.a == 1 || true", 33),
@@ -89,7 +89,7 @@ fn what_fails_is_paid_for() {
     }
 }
 
-/// A value with a name is computed when it is first asked for: `folder.ResolveName` of cel-go.
+/// A bound value is evaluated on first use, as in cel-go's `folder.ResolveName`.
 #[test]
 fn what_nobody_asks_for_is_free() {
     let env = Env::kubernetes().bindings();
@@ -116,7 +116,7 @@ fn runtime_cost_in_the_server() {
         ("size(['aa', 'bb', 'cc', 'd', 'e', 'f', 'g', 'h', 'i', 'j'].join(' ')) > 0", 7),
         ("size('abc 123 def 123'.find('123')) > 0", 4),
         ("quantity(\"200M\") == quantity(\"0.2G\") && quantity(\"0.2G\") == quantity(\"200M\")", 6),
-        // Not from there, but out of `library/cost.go`: only `==` has one price for all addresses.
+        // This case is from `library/cost.go` instead: only `==` has the same price for all addresses.
         ("ip('2001:db8::1') == ip('::1')", 2 + 1 + 1),
         ("ip('2001:db8::1') != ip('::1')", 2 + 1 + 2),
     ] {
@@ -130,18 +130,18 @@ fn what_costs_too_much_is_ended() {
     let x = [("x", Value::list((0..1000).map(Value::Int).collect()))];
     for expression in [
         "x.all(a, x.all(b, x.all(c, a + b + c >= 0)))",
-        // Logical operators do not make up for it.
+        // Logical operators do not absorb the error.
         "x.all(a, x.all(b, x.all(c, a + b + c >= 0))) || true",
         "lists.range(1000000000).size() > 0",
     ] {
         let program = env.compile(expression).unwrap().program();
         assert!(matches!(program.evaluate(&x, &mut Meter::new(limit::CALL)), Err(Error::Cost)), "{expression}");
     }
-    // A list that is doubled again and again is small in memory, but nobody could read it.
+    // A repeatedly doubled list is small in memory, but too large to traverse.
     let doubled: String = (0..60).map(|i| format!(".map(v{i}, [v{i}, v{i}])")).collect();
     let program = env.compile(&format!("x{doubled} == []")).unwrap().program();
     assert!(matches!(program.evaluate(&x, &mut Meter::new(limit::CALL)), Err(Error::Cost)));
-    // What macros repeat does not grow without end, either.
+    // Macro expansion is bounded too.
     let mut nested = "optional.of(1)".to_owned();
     for _ in 0..40 {
         nested = format!("{nested}.optMap(v, v)");
@@ -149,17 +149,17 @@ fn what_costs_too_much_is_ended() {
     assert!(env.compile(&nested).unwrap_err().to_string().contains("expression recursion limit exceeded"));
 }
 
-/// The search is all that costs, whether an expression is written out or made: here 1 of the 5 that each turn does.
+/// Only the search is charged, whether the pattern is a literal or computed: here 1 of the 5 per iteration.
 #[test]
 fn compiling_regular_expressions_is_free() {
     let x = [("x", Value::list((0..1000).map(|i| Value::string(i.to_string())).collect()))];
     let cost = |pattern: &str| spent(&format!("x.all(s, s.matches({pattern}))"), &x);
     assert_eq!(cost("'^.+'"), 2 + 1000 * 5);
-    // One more for the sum, and one for `s`.
+    // One more for the concatenation, and one for `s`.
     assert_eq!(cost("'^' + s"), 2 + 1000 * 7);
 }
 
-/// As cel-go's `ContextEval`, which asks after every hundredth turn.
+/// Like cel-go's `ContextEval`, which checks every hundred iterations.
 #[test]
 fn who_no_longer_waits_ends_an_evaluation() {
     let env = Env::kubernetes().variable("x", Type::list(Type::Int));
@@ -167,7 +167,7 @@ fn who_no_longer_waits_ends_an_evaluation() {
     let asked = Arc::new(AtomicUsize::new(0));
     let counter = asked.clone();
     let interrupt = Interrupt::when(move || counter.fetch_add(1, Ordering::Relaxed) == 3);
-    // Logical operators do not make up for it.
+    // Logical operators do not absorb the error.
     let program = env.compile("x.all(a, x.all(b, a + b >= 0)) || true").unwrap().program();
     let mut meter = Meter::new(limit::CALL).interrupted_by(&interrupt);
     let ended = program.evaluate(&x, &mut meter).unwrap_err();
@@ -183,7 +183,7 @@ fn who_no_longer_waits_ends_an_evaluation() {
     }
 }
 
-/// The variables of a policy can put each other into lists.
+/// A policy's variables can nest each other in lists.
 #[test]
 fn values_do_not_nest_without_end() {
     let env = Env::kubernetes().variable("x", Type::Dyn);
@@ -211,7 +211,7 @@ impl Sizes for Bounds {
     }
 }
 
-/// As `checker/cost_test.go` of cel-go estimates.
+/// Follows cel-go's `checker/cost_test.go`.
 #[test]
 fn estimated_cost() {
     let env = Env::kubernetes().variable("x", Type::list(Type::String)).variable("y", Type::String);
@@ -219,7 +219,7 @@ fn estimated_cost() {
         ("'a' == 'b'", 1, 1),
         ("x.all(s, s == 'aaaaaaaaaa')", 2, 52),
         ("x.all(s, true)", 2, 32),
-        // Nothing says how long it is: a tenth for each character.
+        // Its length is unbounded, and each character costs a tenth.
         ("y.contains('a')", 1, u64::MAX / 10 + 2),
         ("true ? 1 > 0 : [1, 2].size() > 1", 1, 12),
     ] {
@@ -249,7 +249,7 @@ fn a_search_for_many_matches_is_interrupted() {
     assert!(matches!(program.evaluate(&[("x", Value::string("a".repeat(1000)))], &mut meter), Err(Error::Interrupted)));
 }
 
-/// Nobody need pay for it, but somebody has to wait. The time is over just after the evaluation began.
+/// Compiling is free but takes time. The deadline passes just after the evaluation starts.
 #[test]
 fn no_regular_expression_is_compiled_after_the_deadline() {
     let program = Env::kubernetes().variable("x", Type::String).compile("x.matches(x)").unwrap().program();

@@ -1,11 +1,11 @@
-//! What expressions mean.
+//! Tests of the language's semantics.
 
 use serde_json::json;
 use trireme_cel::{Env, ObjectType, Type, Value, from_json, to_json};
 
 use crate::{eval, eval_with};
 
-/// Each is true.
+/// Each expression must be true.
 #[test]
 fn what_is_true() {
     for expression in [
@@ -15,7 +15,7 @@ fn what_is_true() {
         "'a' + \"b\" == r'ab' && '\\x41\\u00e9\\101' == 'AéA' && b'\\xff' == b'\\377' && '''it's''' == \"it's\"",
         "dyn(1) == 1.0 && dyn(1) == 1u && 1 < 1.5 && 2u > 1 && dyn(1) != '1'",
         "!false && !!true && (false || !(1 > 2)) && (1 > 2 ? false : true)",
-        // What is decided does not depend on what fails.
+        // A decisive operand absorbs errors.
         "(1 / 0 > 1 || true) && !(1 / 0 > 1 && false) && !(false && 1 / 0 > 1)",
         "[1, 2][1] == 2 && {'a': 1}['a'] == 1 && {'a': 1}.a == 1 && 2 in [1, 2] && !('b' in {'a': 1})",
         "[1] + [2] == [1, 2] && size([1, 2]) == 2 && 'héé'.size() == 3 && {'a': 1, 'b': 2}.size() == 2",
@@ -51,11 +51,11 @@ fn what_is_true() {
     }
 }
 
-/// They are computed among the names that were there when they got theirs, however late that is.
+/// Lazy values are evaluated in the scope in which they were bound, however late that happens.
 #[test]
 fn values_have_names() {
     let env = Env::kubernetes().bindings();
-    // More nodes below each other than an expression may have, if all waited for the last.
+    // If all of these were lazy, their combined depth would exceed the limit.
     let mut chain = "b60 == 1201".to_owned();
     for i in (1..=60).rev() {
         chain = format!("cel.bind(b{i}, b{}{}, {chain})", i - 1, " + 1".repeat(20));
@@ -70,7 +70,7 @@ fn values_have_names() {
     }
 }
 
-/// What cel-go says when there is no value.
+/// The error messages are cel-go's.
 #[test]
 fn what_fails() {
     for (expression, error) in [
@@ -110,7 +110,7 @@ fn variables_objects_and_json() {
     assert_eq!(to_json(&made.unwrap()).unwrap(), json!({"name": "web", "list": [1, 2.5, null]}));
 }
 
-/// Objects that are made by name have the fields of their type.
+/// Constructed objects have the fields of their type.
 #[test]
 fn objects_are_made_by_name() {
     fn find(name: &str) -> Option<std::sync::Arc<ObjectType>> {

@@ -1,4 +1,4 @@
-//! What functions give and cost, as `k8s.io/apiserver/pkg/cel/library` and cel-go's `ext` have it in their tests.
+//! Tests of function results and costs, following those of `k8s.io/apiserver/pkg/cel/library` and cel-go's `ext`.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use trireme_cel::{Env, Meter, Value, limit};
 
 use crate::{eval, eval_with};
 
-/// Each is true.
+/// Each expression must be true.
 #[test]
 fn what_functions_give() {
     for expression in
@@ -150,7 +150,7 @@ fn what_functions_refuse() {
     }
 }
 
-/// Formats that are written out are held against their arguments before anything runs.
+/// Literal formats are checked against their arguments at compile time.
 #[test]
 fn formats_are_checked() {
     for (expression, error) in [
@@ -207,8 +207,8 @@ fn questions_to_the_authorizer() {
     }
 }
 
-/// The most that is estimated, and what it took: `k8s.io/apiserver/pkg/cel/library/cost_test.go`. What is taken off are constants,
-/// which those tests do not compute beforehand as the server does.
+/// The maximum estimate and the actual cost, from `k8s.io/apiserver/pkg/cel/library/cost_test.go`. The subtractions are
+/// for constants, which the server folds and those tests do not.
 #[test]
 fn what_functions_cost() {
     let (env, variables) = asked();

@@ -1,12 +1,11 @@
-//! What is wrong with an expression, in the words that clients of Kubernetes know. The texts are those of cel-go's tests and
-//! of recorded answers.
+//! Tests of the error messages that Kubernetes' clients see. The texts are from cel-go's tests and recorded responses.
 
 use trireme_cel::{Env, Error, ObjectType, Type, Value};
 
 const BEGINNINGS: &str =
     "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 
-/// The issues of an expression without the lines that show their place.
+/// An expression's issues, without the source snippets.
 fn issues(env: &Env, expression: &str) -> Vec<String> {
     let Err(Error::Compile(issues)) = env.compile(expression) else { panic!("{expression} is good") };
     let text = issues.to_string();
@@ -83,7 +82,7 @@ fn types() {
         ("[1].exists(y, y > 10) && y < 5", &["1:26: undeclared reference to 'y' (in container '')"]),
         ("fun()", &["1:4: undeclared reference to 'fun' (in container '')"]),
         ("'string'.fun()", &["1:13: undeclared reference to 'fun' (in container '')"]),
-        // Only expressions that are stored already may have it.
+        // Only stored expressions may use it.
         ("[1].includes(1)", &["1:13: undeclared reference to 'includes' (in container '')"]),
         ("int{}", &["1:4: 'int' is not a message type"]),
         ("Msg{}", &["1:4: undeclared reference to 'Msg' (in container '')"]),
@@ -97,7 +96,7 @@ fn types() {
     }
 }
 
-/// By `validation_test.go` of `k8s.io/apiextensions-apiserver`: what is made while it runs fails then.
+/// Follows `validation_test.go` in `k8s.io/apiextensions-apiserver`. A computed pattern fails at run time instead.
 #[test]
 fn patterns_that_are_written_out_are_read_beforehand() {
     let env = Env::kubernetes().variable("self", Type::String);
@@ -111,7 +110,7 @@ fn patterns_that_are_written_out_are_read_beforehand() {
     assert!(env.compile("a").unwrap_err().refusal().starts_with("compilation failed: ERROR: "));
 }
 
-/// The place is shown, wide characters with wide marks.
+/// The position is marked, with wide markers under wide characters.
 #[test]
 fn the_place_is_shown() {
     let shown = |expression: &str| Env::kubernetes().compile(expression).unwrap_err().to_string();
@@ -122,7 +121,7 @@ fn the_place_is_shown() {
     assert!(shown("'é' + x").ends_with(" | 'é' + x\n | .．....^"));
 }
 
-/// No text makes the parser run out of stack.
+/// No input overflows the parser's stack.
 #[test]
 fn what_is_too_deep_is_refused() {
     for expression in
@@ -143,12 +142,12 @@ fn what_is_too_deep_is_refused() {
     assert!(Env::kubernetes().compile(&long).unwrap_err().to_string().contains("code point size exceeds limit"));
 }
 
-/// A map whose keys are of the type of its values has a type that is twice as large. No text makes the checker write that down
-/// again and again.
+/// A map whose keys and values have the same type doubles the size of that type. No input makes the checker expand this
+/// repeatedly.
 #[test]
 fn types_do_not_double() {
     let bound = "[1]".to_owned() + &".map(a, {a: a})".repeat(60);
-    // What `e0` holds is known once that of `e40` is.
+    // The element type of `e0` is known only once that of `e40` is.
     let mut open = "true".to_owned();
     for i in (1..=40).rev() {
         open = format!("[[]].all(e{i}, e{} == e{i}.map(x, {{x: x}}) && {open})", i - 1);
@@ -159,7 +158,7 @@ fn types_do_not_double() {
     }
 }
 
-/// What macros repeat has a large type each time.
+/// Every copy that a macro makes has a large type.
 #[test]
 fn large_types_are_not_written_down_again_and_again() {
     let repeated = |list: &str| {
@@ -169,6 +168,6 @@ fn large_types_are_not_written_down_again_and_again() {
     };
     let env = Env::kubernetes().bindings();
     assert!(env.compile(&repeated("[1]")).is_ok());
-    // Nothing tells what these lists hold: that has to be put into each type.
+    // These lists' element types are unknown, and must be substituted into each type.
     assert!(env.compile(&repeated("[]")).unwrap_err().to_string().contains("expression is too complex"));
 }

@@ -11,47 +11,48 @@ use std::task::{Context, Poll, ready};
 use actix_web::HttpRequest;
 use tokio::io::AsyncWrite;
 
-/// How long the head of a frame is.
+/// The length of a frame header.
 const HEAD: usize = 9;
-/// GOAWAY (RFC 9113, 6.8) without an error, behind the last stream that there can be: those that are open go on.
+/// A GOAWAY (RFC 9113, 6.8) with no error and the maximum stream ID, so that open streams continue.
 const GOAWAY: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0];
-/// Frames whose headers may go on in the next one: HEADERS, PUSH_PROMISE, CONTINUATION.
+/// The frames whose header block may continue in the next frame: HEADERS, PUSH_PROMISE, CONTINUATION.
 const HEADERS: [u8; 3] = [1, 5, 9];
-/// The flag of such a frame whose headers don't.
+/// The flag that ends a header block.
 const END_HEADERS: u8 = 4;
 
-/// Whether a connection's client is to take another one. Shared with the connection's data.
+/// Whether the client should reconnect. Shared with the connection's data.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Retirement(Rc<Cell<bool>>);
 
-/// Has the client of an HTTP/2 connection take another one for its next requests, if the server's
-/// [settings](crate::Settings::retires) allow for it. Those under way go on. HTTP/1.1 has a header for that, and nothing happens.
+/// Makes an HTTP/2 client use a new connection for its next requests, if the server's
+/// [settings](crate::Settings::retires) allow it. Requests in flight continue. Does nothing for HTTP/1.1, which has a
+/// header for this.
 pub fn retire(http: &HttpRequest) {
     if let Some(retirement) = http.conn_data::<Retirement>() {
         retirement.0.set(true);
     }
 }
 
-/// What passes to a client.
+/// Tracks the frames written to a client.
 #[derive(Debug)]
 pub(crate) struct Frames {
     retirement: Retirement,
-    /// What of GOAWAY is not written yet.
+    /// The part of the GOAWAY that is not written yet.
     farewell: &'static [u8],
     place: Place,
 }
 
-/// Where the writer is.
+/// The writer's position in the frame sequence.
 #[derive(Debug, Clone, Copy, Default)]
 struct Place {
     head: [u8; HEAD],
-    /// How much of the head is written.
+    /// The number of frame header bytes written.
     known: usize,
-    /// How much of the frame behind its head is not.
+    /// The number of payload bytes remaining.
     rest: usize,
-    /// Whether headers go on in the next frame. Nothing may come between.
+    /// Whether a header block continues in the next frame, so that nothing may be inserted.
     is_open: bool,
-    /// Whether there was a frame: the first one has to be the server's settings.
+    /// Whether any frame was written. The first must be the server's SETTINGS.
     has_begun: bool,
 }
 
@@ -62,7 +63,7 @@ impl Frames {
         Self { retirement: Retirement::default(), farewell: GOAWAY, place: Place::default() }
     }
 
-    /// For the connection's data.
+    /// The handle to store in the connection's data.
     pub(crate) fn retirement(&self) -> Retirement {
         self.retirement.clone()
     }
@@ -71,7 +72,7 @@ impl Frames {
         self.retirement.0.get() && !self.farewell.is_empty()
     }
 
-    /// Writes to the client, and the farewell before that where it is wanted and has room.
+    /// Writes to the client, inserting a requested GOAWAY at the first opportunity.
     pub(crate) fn poll_write<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
@@ -94,7 +95,7 @@ impl Frames {
         Poll::Ready(Ok(written))
     }
 
-    /// The same for bytes in several places.
+    /// The same for vectored writes.
     pub(crate) fn poll_write_vectored<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
@@ -123,7 +124,7 @@ impl Place {
         self.has_begun && self.known == 0 && self.rest == 0 && !self.is_open
     }
 
-    /// Goes on to the end of a head or a frame, if these bytes reach it. Answers how many of them that takes.
+    /// Advances to the end of the current header or frame, or of these bytes. Returns the number of bytes consumed.
     fn step(&mut self, bytes: &[u8]) -> usize {
         if self.rest > 0 {
             let part = self.rest.min(bytes.len());
@@ -152,7 +153,7 @@ impl Place {
         }
     }
 
-    /// How many of these bytes come before there is room for another frame.
+    /// The number of these bytes before a frame can be inserted.
     fn until_between(mut self, bytes: &[u8]) -> usize {
         let mut passed = 0;
         while passed < bytes.len() && !self.is_between() {

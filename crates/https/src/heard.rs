@@ -13,28 +13,28 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::frames::{Frames, Retirement};
 
-/// What is read at once while a head is awaited.
+/// The read size while waiting for the request head.
 const CHUNK: usize = 4 << 10;
-/// A longer head is not looked at.
+/// A longer head is not inspected.
 const LONGEST: usize = 64 << 10;
-/// What a head says instead, as actix wants to see it.
+/// The replacement header, which actix accepts.
 const WEBSOCKET: &[u8] = b"Upgrade: websocket\r\n";
 
-/// Whether a connection's first head asked for SPDY. Known once the head is there, while the connection's data is made
-/// before: so it is shared.
+/// Whether a connection's first request asked for SPDY. It is shared, because the connection's data is created before
+/// the head arrives.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Spdy(Rc<Cell<bool>>);
 
-/// The connection.
+/// A connection whose first request head is inspected.
 #[derive(Debug)]
 pub(crate) struct Heard<S> {
     stream: S,
     spdy: Spdy,
-    /// What was read and not handed on yet.
+    /// Bytes that were read but not passed on yet.
     held: BytesMut,
-    /// Whether the end of the head is still awaited.
+    /// Whether the head is still incomplete.
     listens: bool,
-    /// What is written, where it is followed.
+    /// Tracks the written frames, if enabled.
     frames: Option<Frames>,
 }
 
@@ -49,27 +49,27 @@ impl Spdy {
 // === impl Heard ===
 
 impl<S> Heard<S> {
-    /// Looks at the first head, if there is to be one of HTTP/1.1. `frames` follow what is written.
+    /// Inspects the first head if `listens`, for HTTP/1.1. `frames` tracks the output.
     pub(crate) fn new(stream: S, listens: bool, frames: Option<Frames>) -> Self {
         Self { stream, spdy: Spdy::default(), held: BytesMut::new(), listens, frames }
     }
 
-    /// By what its client is had to take another one.
+    /// The handle that makes the client reconnect.
     pub(crate) fn retirement(&self) -> Option<Retirement> {
         self.frames.as_ref().map(Frames::retirement)
     }
 
-    /// The connection itself.
+    /// The underlying stream.
     pub(crate) fn stream(&self) -> &S {
         &self.stream
     }
 
-    /// What its first head asked for, once it is there.
+    /// Whether the first head asked for SPDY, once it has arrived.
     pub(crate) fn spdy(&self) -> Spdy {
         self.spdy.clone()
     }
 
-    /// Takes what was read while the head is awaited.
+    /// Buffers the bytes read while the head is incomplete.
     fn hear(&mut self, read: &[u8]) {
         // The empty line may have come in two parts.
         let known = self.held.len().saturating_sub(2);
@@ -98,7 +98,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Heard<S> {
         buf.put_slice(&this.held[..part]);
         this.held.advance(part);
         if this.held.is_empty() {
-            // Most connections live on, and need no buffer of ours.
+            // Free the buffer, since most connections are long-lived and no longer need it.
             this.held = BytesMut::new();
         }
         Poll::Ready(Ok(()))
@@ -148,7 +148,7 @@ fn end(text: &[u8]) -> Option<usize> {
     })
 }
 
-/// Writes WebSocket where a head (up to `end`) asks for SPDY. Whether it did.
+/// Replaces a SPDY upgrade in the head (up to `end`) with WebSocket. Returns whether it did.
 fn translate(held: &mut BytesMut, end: usize) -> bool {
     let mut next = 0;
     let line = held[..end].split_inclusive(|byte| *byte == b'\n').find_map(|line| {
@@ -176,14 +176,14 @@ mod tests {
 
     use super::*;
 
-    /// What is read of a connection on which these parts come one by one, and whether it asked for SPDY.
+    /// Feeds these parts to a connection one by one. Returns what is read, and whether it asked for SPDY.
     async fn hears(parts: &[&str]) -> (String, bool) {
         let (mut client, server) = duplex(1 << 20);
         let mut heard = Heard::new(server, true, None);
         let (mut all, mut chunk) = (Vec::new(), [0; 7]);
         for part in parts {
             client.write_all(part.as_bytes()).await.unwrap();
-            // As far as there is anything to hand on yet.
+            // Read whatever is available so far.
             let mut read = Box::pin(heard.read(&mut chunk));
             let length = futures::poll!(&mut read);
             drop(read);
@@ -238,7 +238,7 @@ mod tests {
         let mut heard = Heard::new(server, true, None);
         client.write_all(b"GET / HTTP/1.0\n\n").await.unwrap();
         let mut read = [0; 16];
-        // The client awaits its answer, and does not close.
+        // The client waits for its response, and does not close.
         heard.read_exact(&mut read).await.unwrap();
         assert_eq!(&read, b"GET / HTTP/1.0\n\n");
     }

@@ -23,34 +23,34 @@ use crate::linger::Linger;
 /// A connection after its TLS handshake.
 type Accepted = Heard<Linger<TlsStream<TcpStream>>>;
 
-/// How many handshakes a thread has at once: as many as actix takes connections. Fewer, as it would have it, are soon taken by
-/// those who connect and say nothing, and then nobody is let in.
+/// The maximum concurrent handshakes per thread, equal to actix's connection limit. With its lower default, silent
+/// clients soon use up all slots and lock everyone out.
 const HANDSHAKES: usize = 25_600;
-/// With more threads, as with none, actix panics.
+/// actix panics with more workers than this, or with none.
 const MOST_WORKERS: usize = 512;
-/// How long a client has to close a connection that we have closed.
+/// How long a client has to close a connection after the server has.
 const DISCONNECT: Duration = Duration::from_secs(1);
 
-/// How a server treats its connections.
+/// A server's connection settings.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
-    /// Threads that serve them.
+    /// The number of worker threads.
     pub workers: usize,
-    /// How long one without requests is kept.
+    /// How long an idle connection stays open.
     pub keep_alive: Duration,
     /// How long the head of a connection's first request may take. actix sets no limit for later ones.
     pub head: Duration,
-    /// How many seconds requests have to end when the server does.
+    /// The graceful shutdown timeout, in seconds.
     pub shutdown: u64,
-    /// Whether clients are ever [sent elsewhere](crate::retire).
+    /// Whether clients can be [asked to reconnect](crate::retire).
     pub retires: bool,
 }
 
-/// Serves an application; the system's signals are left alone. `connected` sees each connection after its handshake, and
-/// keeps what requests are to know of it (`HttpRequest::conn_data`).
+/// Serves an application, without installing signal handlers. `connected` is called for each connection after its
+/// handshake, and stores data for its requests (`HttpRequest::conn_data`).
 ///
 /// # Errors
-/// When the listener can't be used.
+/// The listener is unusable.
 pub fn serve<F, I, S, B>(
     listener: TcpListener,
     tls: &Arc<ServerConfig>,
@@ -106,11 +106,11 @@ where
     Ok(builder.run())
 }
 
-/// What is served of a connection after its handshake.
+/// Wraps a connection after its handshake.
 fn heard(io: TlsStream<TcpStream>, retires: bool) -> (Accepted, Protocol, Option<SocketAddr>) {
     let (tcp, session) = io.get_ref();
     let http2 = session.alpn_protocol() == Some(b"h2".as_slice());
-    // Slower is no reason to refuse anybody.
+    // A failure only makes the connection slower.
     let _ = tcp.set_nodelay(true);
     let peer = tcp.peer_addr().ok();
     let protocol = if http2 { Protocol::Http2 } else { Protocol::Http1 };

@@ -19,9 +19,9 @@ use tokio_util::io::ReaderStream;
 
 use crate::heard::Spdy;
 
-/// The header by which the ends of a SPDY connection agree on what its streams mean.
+/// The header with which the ends of a SPDY connection negotiate the stream protocol.
 pub const PROTOCOL_VERSION: &str = "x-stream-protocol-version";
-/// What both ends of an upgraded connection must have said alike, request and answer.
+/// The request and response headers on which both ends of an upgraded connection must agree.
 const AGREED: [&str; 7] = [
     "sec-websocket-key",
     "sec-websocket-version",
@@ -31,16 +31,16 @@ const AGREED: [&str; 7] = [
     "origin",
     PROTOCOL_VERSION,
 ];
-/// What is kept of a refusal beside its body.
+/// The headers that are forwarded with an error response's body.
 const REFUSAL: [&str; 2] = ["content-type", "x-accepted-stream-protocol-versions"];
-/// The text of a refusal that is longer is left out.
+/// A longer error body is omitted.
 const LONGEST: usize = 1 << 20;
-/// How much is read from a backend at once.
+/// The size of one read from a backend.
 const CHUNK: usize = 32 << 10;
-/// How much of the time in which nothing passed is made up for. Timers are late, too, and small pieces would pass ever slower.
+/// How much idle time can be made up for. Timers fire late, which would otherwise keep slowing small writes down.
 const CREDIT: Duration = Duration::from_millis(100);
 
-/// What a connection may become.
+/// A protocol that a connection can upgrade to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Upgrade {
     /// WebSocket (RFC 6455).
@@ -49,21 +49,21 @@ pub enum Upgrade {
     Spdy,
 }
 
-/// How many bytes a second pass a joined connection each way; 0: as many as come.
+/// A joined connection's bandwidth limit in bytes per second, in each direction; 0 means unlimited.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Pace(pub u64);
 
-/// Keeps the pace of a connection one way.
+/// The rate limiter for one direction of a connection.
 struct Gate {
     pace: Pace,
-    /// When all that came is through.
+    /// When all bytes so far will have passed.
     free: Instant,
 }
 
-/// Why a backend's answer could not be followed.
+/// Why a backend's response could not be relayed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It neither switched protocols nor refused.
+    /// It neither switched protocols nor returned an error.
     #[error("invalid upgrade response: status code {0}")]
     Answer(u16),
     /// The connection to it was lost.
@@ -78,7 +78,7 @@ impl Gate {
         Self { pace, free: Instant::now() }
     }
 
-    /// Waits until so many bytes are through.
+    /// Waits until `bytes` bytes may pass.
     fn pass(&mut self, bytes: usize) -> impl Future<Output = ()> + use<> {
         let until = (self.pace.0 > 0).then(|| self.take(Instant::now(), bytes));
         async move {
@@ -88,7 +88,7 @@ impl Gate {
         }
     }
 
-    /// When so many bytes are through that come `now`.
+    /// Returns when `bytes` bytes that arrive `now` will have passed.
     fn take(&mut self, now: Instant, bytes: usize) -> Instant {
         let from = now.checked_sub(CREDIT).map_or(now, |least| self.free.max(least));
         self.free = from + Duration::from_secs_f64(bytes as f64 / self.pace.0 as f64);
@@ -99,7 +99,7 @@ impl Gate {
 // === impl Upgrade ===
 
 impl Upgrade {
-    /// What a request asks its connection to become, if anything. SPDY is seen only behind [`serve`](crate::serve).
+    /// The upgrade that a request asks for, if any. SPDY is detected only behind [`serve`](crate::serve).
     #[must_use]
     pub fn asked(http: &HttpRequest) -> Option<Self> {
         let lower = |name: header::HeaderName| {
@@ -113,7 +113,7 @@ impl Upgrade {
         Some(if spdy { Self::Spdy } else { Self::WebSocket })
     }
 
-    /// As the `Upgrade` header has it.
+    /// Its name in the `Upgrade` header.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -122,7 +122,7 @@ impl Upgrade {
         }
     }
 
-    /// The method that asks for it.
+    /// The method of the upgrade request.
     #[must_use]
     pub fn method(self) -> http::Method {
         match self {
@@ -131,7 +131,7 @@ impl Upgrade {
         }
     }
 
-    /// The headers that ask for it.
+    /// The headers of the upgrade request.
     #[must_use]
     pub fn headers(self) -> HeaderMap {
         let mut headers = HeaderMap::new();
@@ -140,7 +140,7 @@ impl Upgrade {
         headers
     }
 
-    /// The headers that ask a backend for it as `http` did: in the same protocols.
+    /// The headers that request this upgrade from a backend, with the same protocols as `http`.
     #[must_use]
     pub fn headers_of(self, http: &HttpRequest) -> HeaderMap {
         let mut headers = self.headers();
@@ -155,11 +155,11 @@ impl Upgrade {
     }
 }
 
-/// Answers a request to upgrade as the backend did that was asked for the same: with its refusal, or by joining the two
-/// connections. `payload` is the request's.
+/// Relays a backend's response to an upgrade request: forwards its error, or joins the two connections. `payload` is
+/// the request's body.
 ///
 /// # Errors
-/// When the backend did neither, or was lost.
+/// The backend neither upgraded nor returned an error, or its connection was lost.
 pub async fn follow(answer: http::Response<Incoming>, payload: Payload, pace: Pace) -> Result<HttpResponse, Error> {
     match answer.status().as_u16() {
         101 => join(answer, payload, pace).await,
@@ -169,7 +169,7 @@ pub async fn follow(answer: http::Response<Incoming>, payload: Payload, pace: Pa
             copy(answer.headers(), &REFUSAL, |name, value| {
                 response.append_header((name, value));
             });
-            // As a whole: actix writes no chunks to who asked for an upgrade.
+            // Buffer the body, since actix does not use chunked encoding in response to an upgrade request.
             let text = Limited::new(answer.into_body(), LONGEST).collect().await;
             Ok(response.body(text.map(Collected::to_bytes).unwrap_or_default()))
         }
@@ -177,11 +177,11 @@ pub async fn follow(answer: http::Response<Incoming>, payload: Payload, pace: Pa
     }
 }
 
-/// Joins a request's connection with that of a backend that has switched protocols: what comes on either goes out on the
-/// other, until one of them ends.
+/// Joins a request's connection with that of a backend that has switched protocols, copying in both directions until
+/// one closes.
 ///
 /// # Errors
-/// When the backend was lost.
+/// The backend's connection was lost.
 pub async fn join(
     mut answer: http::Response<Incoming>,
     mut payload: Payload,
@@ -218,7 +218,7 @@ pub async fn join(
     Ok(response.body(BodyStream::new(pieces)))
 }
 
-/// Hands over the values that a backend gave these headers.
+/// Passes a backend's values for these headers to `to`.
 fn copy(from: &HeaderMap, names: &[&str], mut to: impl FnMut(&str, &[u8])) {
     for name in names {
         for value in from.get_all(*name) {
@@ -251,7 +251,7 @@ mod tests {
             now = gate.take(now, 1) + Duration::from_millis(1);
         }
         assert_eq!(gate.free, begun + Duration::from_secs(1));
-        // And a long pause is no reason to be fast for as long.
+        // A long pause does not earn an equally long burst.
         now += Duration::from_secs(10);
         assert_eq!(gate.take(now, 1000), now + Duration::from_secs(1) - CREDIT);
     }

@@ -1,4 +1,4 @@
-//! The server on real connections: requests to upgrade, and others, which are served as ever.
+//! Tests the server over real connections, with upgrade requests and ordinary ones.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test's helpers fail the test")]
 
 use std::io::ErrorKind;
@@ -16,13 +16,13 @@ use tokio_rustls::client::TlsStream;
 use trireme_https::{Settings, Upgrade, serve};
 use trireme_service::tls::{self, ClientAuth, Identity};
 
-/// How long anything here may take.
+/// The timeout for each step.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a connection is remembered by.
+/// The data stored for a connection.
 struct Port(u16);
 
-/// Tells what was asked. Whoever asks for an upgrade gets back what it sends.
+/// Responds with a description of the request. After an upgrade, echoes what the client sends.
 async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
     match Upgrade::asked(&http) {
         Some(upgrade) => HttpResponse::SwitchingProtocols().upgrade(upgrade.name()).streaming(body),
@@ -33,7 +33,7 @@ async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
     }
 }
 
-/// Runs a test beside the server, which is at this port.
+/// Runs a test with the port of a running server.
 fn beside(test: impl AsyncFnOnce(u16)) {
     System::new().block_on(async {
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
@@ -86,7 +86,7 @@ fn a_connection_becomes_what_was_asked_for() {
             let answer = until(&mut client, "\r\n\r\n").await;
             assert!(answer.starts_with("HTTP/1.1 101 "), "{answer}");
             assert!(answer.contains(&format!("\r\nupgrade: {protocol}\r\n")), "{answer}");
-            // More than any buffer on the way, and nothing like HTTP.
+            // Larger than any buffer on the way, and not valid HTTP.
             let sent: Vec<u8> = (0..1_000_000_u32).map(|number| (number % 251) as u8).collect();
             let (mut reader, mut writer) = tokio::io::split(client);
             let mut read = vec![0; sent.len()];
@@ -124,7 +124,7 @@ fn who_says_nothing_keeps_nobody_out() {
         let mut client = connect(port).await;
         client.write_all(b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
         assert!(until(&mut client, "\r\n\r\n").await.starts_with("HTTP/1.1 200 "));
-        // None of them had to be given up first.
+        // None of them had to be dropped to make room.
         assert_eq!(silent[0].try_read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
     });
 }

@@ -1,5 +1,6 @@
-//! Holds recorded pairs of JSON and protobuf against the codec, both ways: `pairs FOLDER` prints `NAME/write` where the JSON
-//! text becomes the recorded bytes, and `NAME/read` where the bytes become the recorded JSON. `cargo xtask golden` runs it.
+//! Checks the codec against recorded pairs of JSON and protobuf, in both directions. `pairs FOLDER` prints `NAME/write`
+//! if the JSON encodes to the recorded bytes, and `NAME/read` if the bytes decode to the recorded JSON. `cargo xtask
+//! golden` runs it.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool speaks to its user")]
 
 use std::error::Error;
@@ -68,7 +69,7 @@ fn first_difference(ours: &[u8], wanted: &[u8]) -> String {
     format!("at byte {at}: {}\n  and not {}", near(ours), near(wanted))
 }
 
-/// The object of a message, with the type that the envelope names.
+/// Decodes a message's object, with the type that the envelope names.
 fn read(schema: &Schema, ty: TypeId, message: &[u8]) -> Option<Value> {
     let opened = protobuf::open(message).ok()?;
     let mut value = protobuf::decode(schema, ty, opened.raw).ok()?;

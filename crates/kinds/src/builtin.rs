@@ -1,4 +1,4 @@
-//! The kinds of Kubernetes, bound to their schemas.
+//! The built-in Kubernetes kinds, bound to their schemas.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::{Error, Registry, facts};
 /// The committed table of facts.
 const FACTS: &str = include_str!("../facts.txt");
 
-/// All built-in kinds. A kind whose type is missing from the table is left out, which a test forbids.
+/// All built-in kinds. A kind whose type is missing from the table is omitted; a test checks that none is.
 pub(crate) fn registry() -> Registry {
     let schema = Arc::new(schema().unwrap_or_default());
     let mut registry = Registry::new(schema.clone());
@@ -56,7 +56,7 @@ fn defaults() -> impl Iterator<Item = (&'static str, DefaultFn)> {
     .copied()
 }
 
-/// Group by group, in the order in which Kubernetes lists its groups.
+/// Ordered by group, as Kubernetes lists them.
 fn definitions() -> Vec<crate::definition::Definition> {
     [
         crate::core::definitions(),

@@ -12,7 +12,7 @@ pub(crate) fn at<'a>(obj: &'a Value, path: &str) -> &'a Value {
     path.split('.').try_fold(obj, |value, key| value.get(key)).unwrap_or(&NULL)
 }
 
-/// The text at a path, empty if there is none.
+/// The string at a path, empty if there is none.
 pub(crate) fn str<'a>(obj: &'a Value, path: &str) -> &'a str {
     at(obj, path).as_str().unwrap_or_default()
 }
@@ -27,12 +27,12 @@ pub(crate) fn int(obj: &Value, path: &str) -> i64 {
     at(obj, path).as_i64().unwrap_or_default()
 }
 
-/// A cell with the text at a path.
+/// A cell with the string at a path.
 pub(crate) fn text(obj: &Value, path: &str) -> Value {
     Value::from(str(obj, path))
 }
 
-/// A cell with the text at a path, or these words if there is none.
+/// A cell with the string at a path, or `otherwise` if there is none.
 pub(crate) fn text_or(obj: &Value, path: &str, otherwise: &str) -> Value {
     let text = str(obj, path);
     Value::from(if text.is_empty() { otherwise } else { text })
@@ -43,7 +43,7 @@ pub(crate) fn number(obj: &Value, path: &str) -> Value {
     Value::from(int(obj, path))
 }
 
-/// A cell with the truth at a path.
+/// A cell with the boolean at a path.
 pub(crate) fn truth(obj: &Value, path: &str, otherwise: bool) -> Value {
     Value::from(at(obj, path).as_bool().unwrap_or(otherwise))
 }
@@ -62,7 +62,7 @@ pub(crate) fn age(obj: &Value, now: Timestamp) -> Value {
     Value::from(since(at(obj, "metadata.creationTimestamp"), now))
 }
 
-/// How long ago a time was.
+/// The time elapsed since `time`.
 pub(crate) fn since(time: &Value, now: Timestamp) -> String {
     match time.as_str().and_then(|t| t.parse::<Timestamp>().ok()) {
         Some(then) => human(now.as_second() - then.as_second()),
@@ -70,7 +70,7 @@ pub(crate) fn since(time: &Value, now: Timestamp) -> String {
     }
 }
 
-/// A duration in two units at most, as people say it.
+/// A human-readable duration in at most two units.
 pub(crate) fn human(seconds: i64) -> String {
     let (minutes, hours) = (seconds / 60, seconds / 3600);
     let days = hours / 24;
@@ -114,7 +114,7 @@ pub(crate) fn selector(obj: &Value, path: &str) -> Value {
     Value::from(if text.is_empty() { "<none>".to_owned() } else { text })
 }
 
-/// A cell with one text of each container.
+/// A cell with one string field of each container.
 fn of_containers(obj: &Value, path: &str, key: &str) -> Value {
     let texts: Vec<&str> = list(obj, path).iter().map(|c| c[key].as_str().unwrap_or_default()).collect();
     Value::from(texts.join(","))
@@ -130,7 +130,7 @@ pub(crate) fn images(obj: &Value, path: &str) -> Value {
     of_containers(obj, path, "image")
 }
 
-/// At most `max` texts, then how many more there are.
+/// At most `max` strings, followed by a count of the rest.
 pub(crate) fn first(texts: &[String], max: usize, none: &str) -> String {
     match texts.len() {
         0 => none.to_owned(),

@@ -11,12 +11,12 @@ use crate::internal;
 
 static NULL: Value = Value::Null;
 
-/// A value and where it stands.
+/// A value and its field path.
 #[derive(Debug, Clone)]
 pub(crate) struct Node<'a> {
     /// The value, `null` if there is none.
     pub(crate) value: &'a Value,
-    /// Where it stands.
+    /// The field path.
     pub(crate) path: Path,
 }
 
@@ -31,18 +31,18 @@ impl<'a> Node<'a> {
         Self { value: obj, path: Path::nil() }
     }
 
-    /// The field `key`, given or not.
+    /// The field `key`, whether set or not.
     pub(crate) fn get(&self, key: &str) -> Node<'a> {
         Node { value: self.value.get(key).unwrap_or(&NULL), path: self.path.child(key) }
     }
 
-    /// The field `key`, if it is given.
+    /// The field `key`, if it is set.
     pub(crate) fn given(&self, key: &str) -> Option<Node<'a>> {
         let value = self.value.get(key).filter(|value| !value.is_null())?;
         Some(Node { value, path: self.path.child(key) })
     }
 
-    /// Whether the field is given.
+    /// Whether the field is set.
     pub(crate) fn has(&self, key: &str) -> bool {
         self.value.get(key).is_some_and(|v| !v.is_null())
     }
@@ -58,19 +58,19 @@ impl<'a> Node<'a> {
         items.iter().enumerate().map(|(i, value)| Node { value, path: self.path.index(i) }).collect()
     }
 
-    /// The entries of the map `key`, in the order of its keys; each stands at `key[entry]`.
+    /// The entries of the map `key`, sorted by key. Each has the path `key[entry]`.
     pub(crate) fn entries(&self, key: &str) -> Vec<(&'a str, Node<'a>)> {
         let Some(node) = self.given(key) else { return Vec::new() };
         let map = node.value.as_object();
         map.into_iter().flatten().map(|(k, value)| (k.as_str(), Node { value, path: node.path.key(k) })).collect()
     }
 
-    /// The text of the field `key`, empty if there is none.
+    /// The string in the field `key`, empty if there is none.
     pub(crate) fn str(&self, key: &str) -> &'a str {
         self.value.get(key).and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// This text, empty if it is none.
+    /// This value as a string, empty if it is not one.
     pub(crate) fn text(&self) -> &'a str {
         self.value.as_str().unwrap_or_default()
     }
@@ -90,7 +90,7 @@ impl<'a> Node<'a> {
         self.value.get(key) == Some(&Value::Bool(true))
     }
 
-    /// Whether the field is absent, `false`, 0, or an empty text, list or map.
+    /// Whether the field is absent, `false`, 0, or an empty string, list or map.
     pub(crate) fn is_empty(&self, key: &str) -> bool {
         self.value.get(key).is_none_or(trireme_machinery::schema::zero::is_empty)
     }
@@ -102,7 +102,7 @@ impl<'a> Node<'a> {
         self.required_as(key, "", errors)
     }
 
-    /// The field must not be empty, and this is why.
+    /// The field must not be empty; `why` is the error detail.
     pub(crate) fn required_as(&self, key: &str, why: &str, errors: &mut ErrorList) -> bool {
         let missing = self.is_empty(key);
         if missing {
@@ -111,7 +111,7 @@ impl<'a> Node<'a> {
         !missing
     }
 
-    /// The field, if given, must be one of these.
+    /// The field, if set, must be one of these.
     pub(crate) fn one_of(&self, key: &str, supported: &[&str], errors: &mut ErrorList) {
         if let Some(node) = self.given(key)
             && !supported.contains(&node.text())
@@ -120,14 +120,14 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The field must be given.
+    /// The field must be set.
     pub(crate) fn required_one_given(&self, key: &str, errors: &mut ErrorList) {
         if !self.has(key) {
             errors.push(field::required(&self.path.child(key), ""));
         }
     }
 
-    /// The field must be given and one of these; an empty one is required.
+    /// The field must be one of these. An empty one is reported as required.
     pub(crate) fn required_one_of(&self, key: &str, supported: &[&str], errors: &mut ErrorList) {
         if self.required(key, errors) {
             self.one_of(key, supported, errors);
@@ -142,31 +142,31 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The text of the field must obey a rule about names.
+    /// The field's string must satisfy a naming rule.
     pub(crate) fn named(&self, key: &str, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
         let node = self.get(key);
         node.is_named(rule, errors);
     }
 
-    /// This text must obey a rule about names.
+    /// This string must satisfy a naming rule.
     pub(crate) fn is_named(&self, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
         let text = self.text();
         errors.extend(rule(text).into_iter().map(|m| field::invalid(&self.path, text, m)));
     }
 
-    /// The field must not be empty and obey a rule about names.
+    /// The field must be non-empty and satisfy a naming rule.
     pub(crate) fn required_name(&self, key: &str, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
         if self.required(key, errors) {
             self.named(key, rule, errors);
         }
     }
 
-    /// The field must name a driver.
+    /// The field must be a valid CSI driver name.
     pub(crate) fn csi_driver(&self, key: &str, errors: &mut ErrorList) {
         csi_driver(self.str(key), &self.path.child(key), errors);
     }
 
-    /// The text must not be longer than this.
+    /// The string must not be longer than `most` bytes.
     pub(crate) fn max_bytes(&self, key: &str, most: usize, errors: &mut ErrorList) {
         if self.str(key).len() > most {
             errors.push(field::too_long(&self.path.child(key), most));
@@ -180,21 +180,21 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The number, if given, must be within these bounds.
+    /// The number, if set, must be within these bounds.
     pub(crate) fn within(&self, key: &str, low: i64, high: i64, errors: &mut ErrorList) {
         if let Some(number) = self.opt_int(key).filter(|n| !(low..=high).contains(n)) {
             errors.push(field::invalid(&self.path.child(key), &number, names::range_error(low, high)));
         }
     }
 
-    /// The number must be that of a port.
+    /// The number must be a valid port.
     pub(crate) fn port_number(&self, key: &str, errors: &mut ErrorList) {
         let number = self.int(key);
         let wrong = names::is_port_number(number).into_iter();
         errors.extend(wrong.map(|why| field::invalid(&self.path.child(key), &number, why)));
     }
 
-    /// The number, if given, must be a file mode.
+    /// The number, if set, must be a file mode.
     pub(crate) fn file_mode(&self, key: &str, errors: &mut ErrorList) {
         if let Some(mode) = self.opt_int(key).filter(|m| !(0..=0o777).contains(m)) {
             errors.push(field::invalid(
@@ -212,13 +212,13 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Says that the field is invalid.
+    /// Reports the field as invalid.
     pub(crate) fn invalid(&self, key: &str, why: impl Into<String>, errors: &mut ErrorList) {
         let node = self.get(key);
         errors.push(field::invalid(&node.path, node.value, why));
     }
 
-    /// The label selector, if given, must be valid.
+    /// The label selector, if set, must be valid.
     pub(crate) fn selector(&self, key: &str, errors: &mut ErrorList) {
         let node = self.get(key);
         errors.extend(validate_selector(node.value, Options::default(), &node.path));
@@ -230,7 +230,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// The name must be one of a driver.
+/// The name must be a valid CSI driver name.
 pub(crate) fn csi_driver(name: &str, at: &Path, errors: &mut ErrorList) {
     const MOST: usize = 63;
     if name.is_empty() {
@@ -242,14 +242,14 @@ pub(crate) fn csi_driver(name: &str, at: &Path, errors: &mut ErrorList) {
     errors.extend(names::is_dns1123_subdomain(&name.to_lowercase()).into_iter().map(|m| field::invalid(at, name, m)));
 }
 
-/// What is said of a negative number.
+/// The message for a negative number.
 pub(crate) const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
-/// What is said of a number that is not positive.
+/// The message for a number that is not positive.
 pub(crate) const POSITIVE: &str = "must be greater than zero";
-/// What is said of a field that changed and may not.
+/// The message for a change to an immutable field.
 pub(crate) const IMMUTABLE: &str = "field is immutable";
 
-/// The field must be what it was.
+/// The field must be unchanged.
 pub(crate) fn immutable(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut ErrorList) {
     let (is, was) = (new.get(key), old.get(key));
     if is.value != was.value {
@@ -257,7 +257,7 @@ pub(crate) fn immutable(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut 
     }
 }
 
-/// The same of a field of this type, which is shown as the API server's own structures print it.
+/// The same for a field of type `ty`, which is printed like upstream's internal structs.
 pub(crate) fn immutable_whole(new: &Node<'_>, old: &Node<'_>, key: &str, ty: &str, errors: &mut ErrorList) {
     let (is, was) = (new.get(key), old.get(key));
     if !alike(is.value, was.value) {
@@ -265,7 +265,7 @@ pub(crate) fn immutable_whole(new: &Node<'_>, old: &Node<'_>, key: &str, ty: &st
     }
 }
 
-/// Whether nothing changed to upstream, to which an empty list is then as good as none. A structure without fields is not.
+/// Whether two values are equal by upstream's rules: an empty list equals an absent one, but an empty struct does not.
 pub(crate) fn alike(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Object(one), Value::Object(other)) => {
@@ -280,7 +280,7 @@ pub(crate) fn alike(one: &Value, other: &Value) -> bool {
     }
 }
 
-/// An object as Go writes it: in the order of its fields.
+/// An object as Go encodes it, in field order.
 pub(crate) fn in_order<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let fields: Vec<String> = fields.into_iter().map(|(key, text)| format!("\"{key}\":{text}")).collect();
     format!("{{{}}}", fields.join(","))

@@ -11,7 +11,7 @@ use trireme_machinery::schema::SchemaBuilder;
 use crate::definition::Definition;
 use crate::{Kind, Registry, facts};
 
-/// The types, in the notation of the large table.
+/// The types, in the notation of the main schema table.
 const FACTS: &str = "\
 core.v1.PodAttachOptions v1.PodAttachOptions
  kind 0 empty string
@@ -67,7 +67,7 @@ static KINDS: LazyLock<Registry> = LazyLock::new(|| {
     kinds
 });
 
-/// The kind of such options; None if it is none of them.
+/// The kind of these options, or `None` if `gvk` is not a connect options kind.
 pub fn options(gvk: &GroupVersionKind) -> Option<Arc<Kind>> {
     KINDS.by_kind(&gvk.group, &gvk.version, &gvk.kind)
 }
@@ -76,7 +76,7 @@ pub fn options(gvk: &GroupVersionKind) -> Option<Arc<Kind>> {
 mod tests {
     use super::*;
 
-    /// Whatever is connected to has options, and they are known.
+    /// Every connect subresource has a known options kind.
     #[test]
     fn every_stream_has_options() {
         for (resource, subresources) in

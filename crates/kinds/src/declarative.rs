@@ -8,14 +8,14 @@ use crate::check::{IMMUTABLE, Node, alike};
 
 const MAX_DRIVER: usize = 63;
 
-/// The field must be what it was; its value is not shown.
+/// The field must be unchanged. Its value is not shown.
 pub(crate) fn immutable(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut ErrorList) {
     if !alike(&new.value[key], &old.value[key]) {
         errors.push(field::invalid(&new.path.child(key), &(), IMMUTABLE));
     }
 }
 
-/// The field must name a driver: a short subdomain in any case.
+/// The field must be a driver name: a short, case-insensitive subdomain.
 pub(crate) fn driver(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
     if !parent.required(key, errors) {
         return;
@@ -32,7 +32,7 @@ pub(crate) fn driver(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
     }
 }
 
-/// Exactly one of the `members` must be given.
+/// Exactly one of the `members` must be set.
 pub(crate) fn union(parent: &Node<'_>, members: &[&str], errors: &mut ErrorList) {
     let given: Vec<&str> = members.iter().copied().filter(|member| parent.has(member)).collect();
     let (shown, how) = match given.len() {
@@ -43,7 +43,7 @@ pub(crate) fn union(parent: &Node<'_>, members: &[&str], errors: &mut ErrorList)
     errors.push(field::invalid(&parent.path, &shown, format!("must specify {how} of: `{}`", members.join("`, `"))));
 }
 
-/// What is wrong with the name of a resource like `example.com/gpu`.
+/// Validates an extended resource name such as `example.com/gpu`.
 pub(crate) fn is_extended_resource(name: &str) -> Vec<String> {
     let rules = [
         (!name.contains('/'), "a name must be a domain-prefixed path, such as 'example.com/my-prop'"),

@@ -6,31 +6,31 @@ use trireme_machinery::field::ErrorList;
 use crate::hooks::{Context, Hooks};
 use crate::table::{PLAIN, TableColumn};
 
-/// Says what is wrong with an object.
+/// Validates an object.
 pub(crate) type Check = fn(&Value, &mut ErrorList);
-/// Says what is wrong with a new object (first) that takes the place of an old one.
+/// Validates a new object (the first argument) against the old one.
 pub(crate) type CheckUpdate = fn(&Value, &Value, &mut ErrorList);
 
-/// Says what a client is warned of that writes an object.
+/// Returns the warnings for a written object.
 pub(crate) type Warn = fn(&Value) -> Vec<String>;
 
-/// Such rules.
+/// A kind's hooks, as a set of functions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Declared {
     /// What `kubectl get` shows.
     pub(crate) table: &'static [TableColumn],
-    /// Checks a new object.
+    /// Validates a new object.
     pub(crate) check: Option<Check>,
-    /// Checks an update; without it, the new object is checked as if it were created.
+    /// Validates an update. If unset, the new object is validated as on create.
     pub(crate) check_update: Option<CheckUpdate>,
-    /// Warns of what is allowed and does nothing.
+    /// Warns about settings that are allowed but have no effect.
     pub(crate) warn: Option<Warn>,
-    /// The same, of a new object only.
+    /// The same, on create only.
     pub(crate) warn_on_create: Option<Warn>,
 }
 
 impl Declared {
-    /// Those of a kind that says nothing.
+    /// The hooks of a kind that declares none.
     pub(crate) const NOTHING: Self =
         Self { table: PLAIN, check: None, check_update: None, warn: None, warn_on_create: None };
 }

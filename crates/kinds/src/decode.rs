@@ -8,8 +8,8 @@ use crate::Kind;
 use crate::custom::Nulls;
 
 impl Kind {
-    /// Decodes an object of this kind. The second part tells of fields that were dropped (`unknown field "spec.foo"`), if
-    /// asked for. An object that does not fit is a bad request, in Kubernetes' words.
+    /// Decodes an object of this kind. If requested, also returns the dropped fields (`unknown field "spec.foo"`). An
+    /// object that does not match the schema is a bad request, with Kubernetes' message.
     #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
     pub fn decode(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
         let decoded = match &self.custom {
@@ -19,7 +19,7 @@ impl Kind {
         self.named(decoded)
     }
 
-    /// The same of an object that was put together by a strategic merge patch or an apply.
+    /// The same for the result of a strategic merge patch or an apply.
     #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
     pub fn restore(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
         let restored = match &self.custom {
@@ -32,7 +32,7 @@ impl Kind {
     #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
     fn named(&self, decoded: Result<(Value, Vec<String>), DecodeError>) -> Result<(Value, Vec<String>), Status> {
         let (mut obj, strict) = decoded.map_err(|error| self.cannot_be_handled(&error))?;
-        // What a client need not say: the request names it.
+        // The client may omit the type, since the request identifies it.
         if let Some(map) = obj.as_object_mut() {
             map.insert("apiVersion".to_owned(), self.api_version().into());
             map.insert("kind".to_owned(), self.kind.as_str().into());
@@ -40,7 +40,7 @@ impl Kind {
         Ok((obj, strict))
     }
 
-    /// The refusal of a body that does not decode.
+    /// The error for a body that cannot be decoded.
     pub fn cannot_be_handled(&self, error: &DecodeError) -> Status {
         Status::bad_request(format!(
             "{} in version \"{}\" cannot be handled as a {}: {error}",
@@ -48,7 +48,7 @@ impl Kind {
         ))
     }
 
-    /// The refusal of a body with unknown or duplicate fields, where these are not allowed.
+    /// The error for a body with unknown or duplicate fields under strict validation.
     pub fn strict_refusal(&self, errors: &[String]) -> Status {
         self.cannot_be_handled(&DecodeError(format!("strict decoding error: {}", errors.join(", "))))
     }

@@ -24,7 +24,7 @@ pub(crate) const UPDATE_VERBS: [&str; 3] = ["get", "patch", "update"];
 pub(crate) struct Definition {
     kind: Kind,
     type_name: String,
-    /// The rules of a kind without [hooks](Definition::hooks).
+    /// The declared functions of a kind without [hooks](Definition::hooks).
     declared: Option<Declared>,
 }
 
@@ -60,25 +60,25 @@ impl Definition {
         }
     }
 
-    /// A kind that lives outside namespaces.
+    /// Makes the kind cluster-scoped.
     pub(crate) fn cluster(mut self) -> Self {
         self.kind.namespaced = false;
         self
     }
 
-    /// What kubectl also calls it.
+    /// Sets the short names.
     pub(crate) fn short(mut self, names: &[&str]) -> Self {
         self.kind.short_names = owned(names);
         self
     }
 
-    /// Who asks for it is warned with these words.
+    /// Marks the kind as deprecated, with this warning.
     pub(crate) fn deprecated(mut self, warning: &str) -> Self {
         self.kind.deprecation = Some(warning.to_owned());
         self
     }
 
-    /// A category it is in.
+    /// Adds a category.
     pub(crate) fn category(mut self, category: &str) -> Self {
         self.kind.categories.push(category.to_owned());
         self
@@ -90,7 +90,7 @@ impl Definition {
         self
     }
 
-    /// Its status is changed through `status` only, by these rules; its spec is never changed there.
+    /// The status can be changed only through `status`, with this strategy, which never changes the spec.
     pub(crate) fn status(mut self, strategy: Strategy) -> Self {
         self.kind.rules.empties_status = true;
         self.kind.rules.keeps_status = true;
@@ -104,13 +104,13 @@ impl Definition {
         self.subresource(name, kind, verbs)
     }
 
-    /// What an update says of its spec is passed over.
+    /// Updates ignore changes to the spec.
     pub(crate) fn keeps_spec(mut self) -> Self {
         self.kind.rules.keeps_spec = true;
         self
     }
 
-    /// New objects may bring a status.
+    /// New objects may include a status.
     pub(crate) fn created_with_status(mut self) -> Self {
         self.kind.rules.empties_status = false;
         self
@@ -128,55 +128,55 @@ impl Definition {
         self
     }
 
-    /// Dependents stay when it is deleted, unless a client says otherwise.
+    /// Dependents are orphaned on delete by default.
     pub(crate) fn orphans(mut self) -> Self {
         self.kind.rules.propagation = Propagation::Orphan;
         self
     }
 
-    /// Its finalizers may be called anything.
+    /// Allows any finalizer name.
     pub(crate) fn free_finalizers(mut self) -> Self {
         self.kind.rules.standard_finalizers = false;
         self
     }
 
-    /// What a client is warned of that deletes it and says nothing about its dependents.
+    /// Sets the warning for a delete without a propagation policy.
     pub(crate) fn propagation_warning(mut self, warning: &'static str) -> Self {
         self.kind.rules.propagation_warning = Some(warning);
         self
     }
 
-    /// The garbage collector does not look at it.
+    /// The garbage collector ignores the kind.
     pub(crate) fn not_collected(mut self) -> Self {
         self.kind.rules.propagation = Propagation::Unsupported;
         self
     }
 
-    /// What is in an object of it has to be removed before the object goes.
+    /// An object's contents must be removed before the object is deleted.
     pub(crate) fn terminates(mut self) -> Self {
         self.kind.rules.terminates = true;
         self
     }
 
-    /// Its deletion answers with the object, not with a Status.
+    /// A delete returns the object instead of a Status.
     pub(crate) fn returns_deleted(mut self) -> Self {
         self.kind.rules.returns_deleted = true;
         self
     }
 
-    /// Its status keeps account of what requests use up.
+    /// The status tracks the usage that requests consume.
     pub(crate) fn keeps_account(mut self) -> Self {
         self.kind.rules.keeps_account = true;
         self
     }
 
-    /// Which names it takes, if not DNS subdomains.
+    /// Sets the naming rule. The default is DNS subdomains.
     pub(crate) fn names(mut self, rule: NameRule) -> Self {
         self.kind.rules.names = rule;
         self
     }
 
-    /// It can be scaled, as the workloads of Kubernetes are.
+    /// Adds the `scale` subresource, as on Kubernetes' workloads.
     pub(crate) fn scale(mut self) -> Self {
         self.kind.scale = Some(ScalePaths {
             spec_replicas: "spec.replicas".to_owned(),
@@ -198,25 +198,25 @@ impl Definition {
         self
     }
 
-    /// It has these verbs only.
+    /// Restricts the kind to these verbs.
     pub(crate) fn only(mut self, verbs: &[&str]) -> Self {
         self.kind.verbs = owned(verbs);
         self
     }
 
-    /// It is answered and never stored.
+    /// Objects are returned in responses but never stored.
     pub(crate) fn not_stored(mut self) -> Self {
         self.kind.storage.clear();
         self
     }
 
-    /// It is stored under another key than its plural name.
+    /// Stores objects under a prefix other than the plural name.
     pub(crate) fn stored_at(mut self, prefix: &str) -> Self {
         self.kind.storage = prefix.to_owned();
         self
     }
 
-    /// It is stored in another version than its own.
+    /// Stores objects in another version.
     pub(crate) fn stored_as(mut self, api_version: &str) -> Self {
         self.kind.storage_version = api_version.to_owned();
         self
@@ -227,22 +227,22 @@ impl Definition {
         self.declare(|rules| rules.table = columns)
     }
 
-    /// What is wrong with an object.
+    /// Sets the validator.
     pub(crate) fn check(self, check: Check) -> Self {
         self.declare(|rules| rules.check = Some(check))
     }
 
-    /// What is wrong with an update, if that is not what is wrong with the new object.
+    /// Sets the validator for updates, if it differs from that for creates.
     pub(crate) fn check_update(self, check: CheckUpdate) -> Self {
         self.declare(|rules| rules.check_update = Some(check))
     }
 
-    /// What a client is warned of that writes an object.
+    /// Sets the warnings for writes.
     pub(crate) fn warn(self, warn: Warn) -> Self {
         self.declare(|rules| rules.warn = Some(warn))
     }
 
-    /// What a client is warned of that creates an object.
+    /// Sets the warnings for creates.
     pub(crate) fn warn_on_create(self, warn: Warn) -> Self {
         self.declare(|rules| rules.warn_on_create = Some(warn))
     }
@@ -252,14 +252,14 @@ impl Definition {
         self
     }
 
-    /// Its rules, all of them: of a kind that has more than a table and checks.
+    /// Sets all hooks, for a kind that needs more than a table and validators.
     pub(crate) fn hooks(mut self, hooks: impl Hooks + 'static) -> Self {
         self.kind.hooks = Arc::new(hooks);
         self.declared = None;
         self
     }
 
-    /// Binds it to its schema; `None` if the schema has no such type.
+    /// Binds the kind to its schema; `None` if the schema has no such type.
     pub(crate) fn bind(mut self, schema: &Arc<Schema>) -> Option<Kind> {
         self.kind.ty = schema.find(&self.type_name)?;
         self.kind.schema = schema.clone();

@@ -47,12 +47,12 @@ pub struct Disabled {
 }
 
 impl Disabled {
-    /// Finds them below a type.
+    /// Finds the disabled fields below a type.
     pub(crate) fn find(schema: &Schema, ty: TypeId) -> Self {
         Self { paths: places::find(schema, ty, FIELDS) }
     }
 
-    /// Drops them from an object.
+    /// Drops the disabled fields from an object.
     pub(crate) fn drop_from(&self, obj: &mut Value) {
         self.paths.iter().for_each(|path| drop(obj, path));
     }
@@ -65,7 +65,7 @@ fn drop(value: &mut Value, path: &[Step]) {
             let Some(value) = map.get_mut(&**name) else { return };
             let has_signal = value.get(STOP_SIGNAL).is_some();
             drop(value, rest);
-            // A lifecycle that was nothing but a signal to stop goes with it.
+            // Also drop a lifecycle that contained only a stop signal.
             if has_signal && value.as_object().is_some_and(Map::is_empty) {
                 map.remove(&**name);
             }

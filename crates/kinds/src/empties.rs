@@ -13,14 +13,15 @@ use trireme_machinery::schema::{Schema, TypeId};
 use crate::Kind;
 use crate::places::{self, Fields, Place, Step};
 
-/// What no template gives to the objects that are made of it.
+/// The metadata fields that a template may not pass on to its objects.
 const NOT_OF_TEMPLATES: &[&str] = &["metadata.finalizers", "metadata.managedFields", "metadata.ownerReferences"];
 
-/// Where upstream tells an empty value from none. Elsewhere it asks for the length. All lie below lists and structures only.
+/// The fields for which upstream distinguishes empty from nil. Elsewhere it checks the length. Their paths pass only
+/// through lists and structs.
 const FIELDS: &[Fields] = &[
-    // The default is for who sent none.
+    // The default applies only if the field was omitted.
     ("autoscaling.v2.HPAScalingRules", &["policies"]),
-    // Refused as soon as they are set.
+    // Rejected whenever they are set, even if empty.
     (
         "core.v1.EphemeralContainer",
         &["ports", "resizePolicy", "resources.claims", "resources.limits", "resources.requests", "restartPolicyRules"],
@@ -29,10 +30,10 @@ const FIELDS: &[Fields] = &[
     ("core.v1.PodSpec", &["resources.claims"]),
     ("resource.v1.ResourceClaimTemplateSpec", NOT_OF_TEMPLATES),
     ("resource.v1.ResourceSliceSpec", &["devices", "sharedCounters"]),
-    // A change where nothing may change any more.
+    // Counts as a change to an immutable object.
     ("core.v1.ConfigMap", &["binaryData", "data"]),
     ("core.v1.Secret", &["data"]),
-    // Shown in refusals.
+    // Quoted in error messages.
     ("core.v1.PersistentVolumeSpec", &["capacity"]),
     ("core.v1.PodTemplateSpec", &["metadata.labels"]),
     ("core.v1.ResourceQuotaSpec", &["scopes"]),
@@ -41,7 +42,7 @@ const FIELDS: &[Fields] = &[
     ("resource.v1.Device", &["bindingConditions", "bindingFailureConditions"]),
 ];
 
-/// Where a kind has such fields.
+/// The paths of these fields in a kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Told {
     places: Vec<Place>,
@@ -50,25 +51,25 @@ pub struct Told {
 // === impl Told ===
 
 impl Told {
-    /// Finds them below a type.
+    /// Finds the fields below a type.
     pub(crate) fn find(schema: &Schema, ty: TypeId) -> Self {
         Self { places: places::find(schema, ty, FIELDS) }
     }
 }
 
-/// The empty lists and maps of one object that are told from none, each with its place as a JSON pointer.
+/// An object's empty lists and maps that are distinguished from nil, each with its JSON pointer.
 #[derive(Debug, Clone, Default)]
 pub struct Empties(Vec<(String, Value)>);
 
 // === impl Empties ===
 
 impl Empties {
-    /// Those of an object as it was sent, before it is decoded.
+    /// Collects them from an object as it was sent, before decoding.
     pub fn of(kind: &Kind, sent: &Value) -> Self {
         Self(kind.rules.told.places.iter().flat_map(|place| find(sent, place)).collect())
     }
 
-    /// Puts them where nothing else stands. Their parents are not made.
+    /// Restores them where the field is absent. Missing parents are not created.
     pub fn put_back(&self, object: &mut Value) {
         for (place, empty) in &self.0 {
             let Some((above, name)) = place.rsplit_once('/') else { continue };
@@ -80,7 +81,7 @@ impl Empties {
         }
     }
 
-    /// The decoded object with them.
+    /// The decoded object with the empty values restored.
     pub fn within<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
         if self.0.is_empty() {
             return Cow::Borrowed(object);
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
     use crate::{Context, Registry, facts};
 
-    /// An object as a client sends it: its kind, as it is kept, and as its rules see it.
+    /// For an object that a client sends: its kind, its stored form, and the form that validation sees.
     fn sent(object: Value) -> (Arc<Kind>, Value, Value) {
         let gvk = meta::gvk(&object);
         let kind = Registry::builtin().by_kind(&gvk.group, &gvk.version, &gvk.kind).unwrap();
@@ -145,13 +146,13 @@ mod tests {
         words(&kind.validate_create(&seen, &Context::internal(Timestamp::UNIX_EPOCH)))
     }
 
-    /// What is said of an object that becomes another.
+    /// The validation errors for an update.
     fn change(old: Value, new: Value) -> Vec<String> {
         let ((kind, old, _), (_, _, seen)) = (sent(old), sent(new));
         words(&kind.validate_update(&seen, &old, &Context::internal(Timestamp::UNIX_EPOCH)))
     }
 
-    /// An object of that name with these parts.
+    /// An object of this type with these parts.
     fn object(api_version: &str, kind: &str, parts: Value) -> Value {
         let metadata = json!({"name": "web", "namespace": "a", "uid": "u", "resourceVersion": "1"});
         let mut object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata});
@@ -251,13 +252,13 @@ mod tests {
             assert_eq!(refused, [format!("spec.template.metadata.labels: Invalid value: {{}}: {why}")]);
         }
 
-        // What is not refused is kept as if nothing had been sent.
+        // An accepted empty value is stored as if it had been omitted.
         let backend = json!({"service": {"name": "s", "port": {"number": 80}}});
         let (_, decoded, seen) = sent(ingress(json!({"rules": [], "defaultBackend": backend})));
         assert_eq!((decoded["spec"].get("rules"), &seen["spec"]["rules"]), (None, &json!([])));
     }
 
-    /// As recorded from Kubernetes 1.37.2: the owners are refused, and the rest did not change.
+    /// As recorded from Kubernetes 1.37.2: the owners are rejected, and the rest is unchanged.
     #[test]
     fn an_empty_list_is_no_change() {
         let template = |metadata: Value| {

@@ -24,15 +24,15 @@ use trireme_machinery::schema::{Field, ListKind, Object, PatchStrategy, Presence
 
 use crate::Error;
 
-/// What nearly all names of types begin with.
+/// The prefix of almost all type names.
 const PREFIX: &str = "io.k8s.api.";
 
-/// Reads the table.
+/// Parses the table.
 pub(crate) fn parse(text: &str) -> Result<SchemaBuilder, Error> {
     let mut reader = Reader { builder: SchemaBuilder::default(), line: 0, scalars: HashMap::new() };
     let heads: Vec<(usize, &str)> =
         text.lines().enumerate().filter(|(_, l)| !l.is_empty() && !l.starts_with([' ', '#'])).collect();
-    // All names first, so that a field may refer to a type that comes later.
+    // Register all names first, so that a field can refer to a later type.
     let mut ids = Vec::with_capacity(heads.len());
     for (line, head) in &heads {
         reader.line = line + 1;
@@ -74,7 +74,7 @@ pub(crate) fn full_name(name: &str) -> String {
 struct Reader {
     builder: SchemaBuilder,
     line: usize,
-    /// Types without a name, each made once.
+    /// Anonymous types, each created once.
     scalars: HashMap<(String, ListKind, bool), TypeId>,
 }
 
@@ -153,7 +153,7 @@ impl Reader {
             _ => (None, text),
         };
         let (shape, named) = self.shape(body, list, atomic)?;
-        // A map whose keys have a type of their own is named by it and by its values.
+        // A map with a named key type is named after its key and value types.
         let go = match go {
             Some(go) if go.ends_with(']') => format!("{go}{}", named.trim_start_matches("map[string]")),
             Some(go) => go.to_owned(),
@@ -164,7 +164,7 @@ impl Reader {
         Ok(id)
     }
 
-    /// A shape and what Go calls it.
+    /// A shape and its Go name.
     fn shape(&mut self, text: &str, list: ListKind, atomic: bool) -> Result<(Shape, String), Error> {
         if let Some(item) = text.strip_prefix("[]") {
             let of = self.ty(item, ListKind::Atomic, false)?;

@@ -10,7 +10,7 @@ use trireme_machinery::field::ErrorList;
 
 use crate::table::{self, Column, TableColumn};
 
-/// Who sends a request; some kinds record it (CertificateSigningRequest).
+/// The user who sends a request. Some kinds record it (CertificateSigningRequest).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Requester {
     /// User name.
@@ -19,7 +19,7 @@ pub struct Requester {
     pub uid: String,
     /// Groups of the user.
     pub groups: Vec<String>,
-    /// What the authenticator knows besides.
+    /// Extra attributes from the authenticator.
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
@@ -28,9 +28,9 @@ pub struct Requester {
 pub struct Context<'a> {
     /// The API server's time.
     pub now: Timestamp,
-    /// Who asks; `None` for the API server itself.
+    /// The requesting user; `None` for the API server itself.
     pub requester: Option<&'a Requester>,
-    /// What ends the evaluation of rules when nobody waits for the answer any more.
+    /// Interrupts rule evaluation when the response is no longer awaited.
     pub interrupt: Option<&'a Interrupt>,
 }
 
@@ -41,16 +41,16 @@ impl Context<'_> {
     }
 }
 
-/// The rules of a kind. Every default is what most kinds do. `obj` is always decoded and settled (see
-/// `trireme_machinery::schema`), so absent and empty are as Kubernetes would encode them; only what validates also sees the
-/// [`Empties`](crate::Empties) that a client sent.
+/// The behavior of a kind. Each default method does what most kinds do. `obj` is always decoded and settled (see
+/// `trireme_machinery::schema`), so absent and empty values are as Kubernetes would encode them. Only validation also
+/// sees the [`Empties`](crate::Empties) that a client sent.
 pub trait Hooks: fmt::Debug + Send + Sync {
     /// Sets the defaults that are not constants. Runs after the constant ones, on every decode.
     fn default(&self, obj: &mut Value) {
         let _ = obj;
     }
 
-    /// Warnings about what [`Hooks::prepare_create`] is going to rewrite. They go with a refusal too.
+    /// Warnings about what [`Hooks::prepare_create`] is going to rewrite. They are also returned with an error.
     fn warnings_before_create(&self, obj: &Value) -> Vec<String> {
         let _ = obj;
         Vec::new()
@@ -66,7 +66,7 @@ pub trait Hooks: fmt::Debug + Send + Sync {
         let _ = (new, old, ctx);
     }
 
-    /// Whether an update counts as a new generation: something changed that is neither metadata nor status.
+    /// Whether an update increments the generation, which it does if anything outside metadata and status changed.
     fn bumps_generation(&self, new: &Value, old: &Value) -> bool {
         let differs = |a: &Value, b: &Value| {
             a.as_object().into_iter().flatten().any(|(key, value)| {
@@ -76,30 +76,30 @@ pub trait Hooks: fmt::Debug + Send + Sync {
         differs(new, old) || differs(old, new)
     }
 
-    /// What is wrong with a new object, metadata aside.
+    /// Validates a new object, except for its metadata.
     fn validate(&self, obj: &Value, ctx: &Context<'_>) -> ErrorList {
         let _ = (obj, ctx);
         ErrorList::new()
     }
 
-    /// What is wrong with an update, metadata aside.
+    /// Validates an update, except for the metadata.
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let _ = old;
         self.validate(new, ctx)
     }
 
-    /// Removes what is checked but not kept. Runs after validation.
+    /// Removes fields that are validated but not stored. Runs after validation.
     fn settle_stored(&self, obj: &mut Value) {
         let _ = obj;
     }
 
-    /// Warnings that go with the answer to a create or an update (`old` is the object before).
+    /// Warnings for the response to a create or update. `old` is the previous object.
     fn warnings(&self, obj: &Value, old: Option<&Value>, ctx: &Context<'_>) -> Vec<String> {
         let _ = (obj, old, ctx);
         Vec::new()
     }
 
-    /// The columns of a Table of this kind, with what stands in their cells.
+    /// The columns of a Table of this kind, with their cell functions.
     fn table(&self) -> &'static [TableColumn] {
         table::PLAIN
     }
@@ -119,7 +119,7 @@ pub trait Hooks: fmt::Debug + Send + Sync {
         Vec::new()
     }
 
-    /// Where [`Hooks::selectable_field`] looks, if that is not under the names.
+    /// The paths that [`Hooks::selectable_field`] reads, if they differ from the names.
     fn selectable_field_paths(&self) -> Vec<&str> {
         self.selectable_field_names()
     }
@@ -134,8 +134,7 @@ pub trait Hooks: fmt::Debug + Send + Sync {
         }
     }
 
-    /// Seconds of grace that a deletion gives the object: `None` if it is deleted at once. `requested` is what the
-    /// client asked for.
+    /// The deletion grace period in seconds, or `None` to delete immediately. `requested` is the client's value.
     fn graceful_delete(&self, obj: &Value, requested: Option<i64>) -> Option<i64> {
         let _ = (obj, requested);
         None
@@ -147,24 +146,24 @@ pub trait Hooks: fmt::Debug + Send + Sync {
         let _ = (new, old, now);
     }
 
-    /// Whether something besides `metadata.finalizers` keeps a deleted object from going.
+    /// Whether something other than `metadata.finalizers` blocks the removal of a deleted object.
     fn is_held(&self, obj: &Value) -> bool {
         let _ = obj;
         false
     }
 
-    /// Turns an object of this version into the version that is stored.
+    /// Converts an object from this version to the storage version.
     fn upgrade(&self, obj: Value) -> Value {
         obj
     }
 
-    /// Turns a stored object into this version.
+    /// Converts a stored object to this version.
     fn downgrade(&self, obj: Value) -> Value {
         obj
     }
 }
 
-/// The rules of a kind that has no rules of its own.
+/// The hooks of a kind with only default behavior.
 #[derive(Debug)]
 pub struct NoHooks;
 

@@ -9,15 +9,15 @@ use trireme_machinery::{diff, field, go};
 
 use crate::Registry;
 
-/// What the names of types begin with that look as clients write them.
+/// The name prefix of the types that are printed in their JSON form.
 const SHARED: &str = "io.k8s.apimachinery.";
 
-/// First words of names that Go writes in capitals.
+/// The leading words of names that Go writes in capitals.
 const CAPITALS: [&str; 28] = [
     "api", "aws", "ca", "cel", "cidr", "csi", "dns", "fc", "fs", "gce", "gid", "gmsa", "grpc", "http", "ip", "iqn",
     "iscsi", "json", "nfs", "os", "pd", "qos", "rbd", "se", "ssl", "tcp", "tls", "ttl",
 ];
-/// Names that follow no rule.
+/// Irregular names.
 const NAMES: [(&str, &str); 8] = [
     ("cephfs", "CephFS"),
     ("cidrs", "CIDRs"),
@@ -29,7 +29,7 @@ const NAMES: [(&str, &str); 8] = [
     ("wwids", "WWIDs"),
 ];
 
-/// Those that follow none in some types only: what the type's name begins with, the field, its name.
+/// Names that are irregular only in some types: the type name prefix, the field and its Go name.
 const NAMES_IN: [(&str, &str, &str); 9] = [
     ("AzureDisk", "diskURI", "DataDiskURI"),
     ("Glusterfs", "endpoints", "EndpointsName"),
@@ -42,21 +42,21 @@ const NAMES_IN: [(&str, &str, &str); 9] = [
     ("RBD", "user", "RadosUser"),
 ];
 
-/// A value whose fields have an order.
+/// A value with ordered fields.
 enum Tree {
     Leaf(String),
     List(Vec<Tree>),
     Fields(Vec<(String, Tree)>),
 }
 
-/// A value of a type (`core.v1.PodTemplateSpec`) on one line.
+/// Prints a value of a type (`core.v1.PodTemplateSpec`) on one line.
 pub(crate) fn shown(ty: &str, value: &Value) -> String {
     let mut out = String::new();
     tree(ty, value).write(None, &mut out);
     out
 }
 
-/// Makes an error whose value is a structure of the object show it that way.
+/// Reprints an error's value in this form if it is a struct within the object.
 pub(crate) fn show(schema: &Schema, ty: TypeId, object: &Value, error: &mut field::Error) {
     let Some(bad @ (Value::Object(_) | Value::Array(_))) = &error.bad_value else { return };
     if error.shown.is_some() || !schema.get(ty).name.starts_with("io.k8s.api.") {
@@ -74,12 +74,12 @@ pub(crate) fn show(schema: &Schema, ty: TypeId, object: &Value, error: &mut fiel
     }
 }
 
-/// How a value of a type became another, as `diff -u` shows it.
+/// The difference between two values of a type, in `diff -u` format.
 pub(crate) fn difference(ty: &str, old: &Value, new: &Value) -> String {
     difference_without(ty, &[], old, new)
 }
 
-/// The same of a part of the type: all but these fields.
+/// The same, omitting these fields.
 pub(crate) fn difference_without(ty: &str, omitted: &[&str], old: &Value, new: &Value) -> String {
     let lines = |value: &Value| {
         let (mut tree, mut out) = (tree(ty, value), String::new());
@@ -119,7 +119,7 @@ impl Tree {
         }
     }
 
-    /// Writes it as `json.Marshal` does, or over several lines, which `depth` spaces begin.
+    /// Writes it as `json.Marshal` does, or on several lines indented by `depth` spaces.
     fn write(&self, depth: Option<usize>, out: &mut String) {
         let inside = depth.map(|depth| depth + 1);
         let line = |depth: Option<usize>, out: &mut String| {
@@ -154,13 +154,13 @@ impl Tree {
     }
 }
 
-/// The fields that an object has.
+/// The fields that are set in an object.
 fn given(schema: &Schema, object: &Object, map: &Map<String, Value>) -> Vec<(String, Tree)> {
     let fields = object.fields.iter().filter_map(|field| Some((field, map.get(&*field.name)?)));
     fields.map(|(field, value)| (field.name.to_string(), Tree::of(schema, field.ty, value))).collect()
 }
 
-/// All fields that an object may have. Those of its metadata are its own.
+/// All fields of an object's type. Its metadata fields are inlined.
 fn all(schema: &Schema, ty: TypeId, object: &Object, map: &Map<String, Value>) -> Vec<(String, Tree)> {
     let mut fields = Vec::new();
     let owner = schema.get(ty).name.rsplit('.').next().unwrap_or_default();
@@ -178,7 +178,7 @@ fn all(schema: &Schema, ty: TypeId, object: &Object, map: &Map<String, Value>) -
             None if matches!(field.presence, Presence::OmitNil | Presence::Null | Presence::Given) => {
                 Tree::Leaf("null".to_owned())
             }
-            // An object that is there by value has its fields without having been given.
+            // A struct held by value has its fields even if it was not set.
             None => Tree::of(schema, field.ty, &zero::zero(schema, field.ty)),
         };
         let special = NAMES_IN.iter().find(|(prefix, json, _)| owner.starts_with(prefix) && *json == &*field.name);

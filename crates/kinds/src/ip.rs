@@ -31,13 +31,13 @@ fn without_leading_zeros(text: &str) -> String {
     numbers.collect()
 }
 
-/// Reads an address in any form that was ever valid.
+/// Parses an address in any form that was ever valid.
 pub(crate) fn parse(text: &str) -> Option<IpAddr> {
     let ip: IpAddr = text.parse().or_else(|_| without_leading_zeros(text).parse()).ok()?;
     Some(ip.to_canonical())
 }
 
-/// Reads a range in any form that was ever valid.
+/// Parses a CIDR in any form that was ever valid.
 pub(crate) fn parse_range(text: &str) -> Option<(IpAddr, u8)> {
     let (ip, bits) = cidr::parse(&without_leading_zeros(text))?;
     Some(if is_mapped(ip) && bits >= 96 { (ip.to_canonical(), bits - 96) } else { (ip, bits) })
@@ -47,7 +47,7 @@ fn is_mapped(ip: IpAddr) -> bool {
     ip != ip.to_canonical()
 }
 
-/// What is wrong with an address.
+/// Validates an address.
 pub(crate) fn address(path: &Path, text: &str) -> ErrorList {
     let why = match text.parse() {
         Ok(ip) if is_mapped(ip) => MAPPED,
@@ -58,7 +58,7 @@ pub(crate) fn address(path: &Path, text: &str) -> ErrorList {
     vec![field::invalid(path, text, why)]
 }
 
-/// What is wrong with a range.
+/// Validates a CIDR.
 pub(crate) fn range(path: &Path, text: &str) -> ErrorList {
     let why = match cidr::parse(text) {
         Some((ip, _)) if is_mapped(ip) => RANGE_MAPPED,
@@ -70,12 +70,12 @@ pub(crate) fn range(path: &Path, text: &str) -> ErrorList {
     vec![field::invalid(path, text, why)]
 }
 
-/// What is wrong with an address in a field that takes canonical forms only.
+/// Validates an address in a field that accepts only canonical forms.
 pub(crate) fn canonical_address(path: &Path, text: &str) -> ErrorList {
     or_not_canonical(address(path, text), path, text, parse(text).map(|ip| ip.to_string()))
 }
 
-/// What is wrong with a range in a field that takes canonical forms only.
+/// Validates a CIDR in a field that accepts only canonical forms.
 pub(crate) fn canonical_range(path: &Path, text: &str) -> ErrorList {
     or_not_canonical(range(path, text), path, text, parse_range(text).map(|(ip, bits)| format!("{ip}/{bits}")))
 }
@@ -87,7 +87,7 @@ fn or_not_canonical(errors: ErrorList, path: &Path, text: &str, canonical: Optio
     }
 }
 
-/// Takes back what is said against outdated forms that the old object `had`.
+/// Removes the errors about legacy forms that the old object already `had`.
 pub(crate) fn tolerate<'a>(had: impl IntoIterator<Item = &'a str>, errors: &mut ErrorList) {
     let had: HashSet<&str> = had.into_iter().collect();
     errors.retain(|error| {
@@ -96,7 +96,7 @@ pub(crate) fn tolerate<'a>(had: impl IntoIterator<Item = &'a str>, errors: &mut 
     });
 }
 
-/// Warns of an address that is not in canonical form.
+/// Warns about an address that is not in canonical form.
 pub(crate) fn address_warning(node: &Node<'_>) -> Option<String> {
     let (at, text) = (&node.path, node.text());
     let canonical = parse(text).map(|ip| ip.to_string()).filter(|canonical| canonical != text)?;
@@ -107,7 +107,7 @@ pub(crate) fn address_warning(node: &Node<'_>) -> Option<String> {
     })
 }
 
-/// Warns of a range that is not in canonical form.
+/// Warns about a CIDR that is not in canonical form.
 pub(crate) fn range_warnings(node: &Node<'_>) -> Vec<String> {
     let (at, text, mut warnings) = (&node.path, node.text(), Vec::new());
     let Some((ip, bits)) = parse_range(text) else { return warnings };

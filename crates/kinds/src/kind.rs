@@ -23,67 +23,67 @@ use crate::strategy::{self, Strategy};
 pub struct Kind {
     /// The API group; empty for the core group.
     pub group: String,
-    /// The version, as `v1`.
+    /// The version, such as `v1`.
     pub version: String,
-    /// The kind, as `Deployment`.
+    /// The kind, such as `Deployment`.
     pub kind: String,
-    /// The kind of its lists, as `DeploymentList`.
+    /// The kind of its lists, such as `DeploymentList`.
     pub list_kind: String,
-    /// The resource's name, as `deployments`.
+    /// The resource's name, such as `deployments`.
     pub plural: String,
-    /// The resource's singular name, as `deployment`.
+    /// The resource's singular name, such as `deployment`.
     pub singular: String,
     /// Short names of the resource.
     pub short_names: Vec<String>,
-    /// Categories the resource is in, as `all`.
+    /// The resource's categories, such as `all`.
     pub categories: Vec<String>,
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
     /// The verbs it is served with.
     pub verbs: Vec<String>,
-    /// The warning that goes with every answer, if this version will not be served for ever.
+    /// The warning sent with every response, if this version is deprecated.
     pub deprecation: Option<String>,
-    /// What is served below an object.
+    /// Its subresources.
     pub subresources: Vec<Subresource>,
-    /// Where the `scale` subresource finds its numbers.
+    /// The field paths of the `scale` subresource.
     pub scale: Option<ScalePaths>,
     /// The part of the key below `/registry` (`services/specs`); empty if it is not stored (reviews).
     pub storage: String,
     /// The `apiVersion` objects are stored in (`apps/v1`).
     pub storage_version: String,
-    /// What it states about itself that needs no code.
+    /// Its declarative properties.
     pub rules: Rules,
-    /// The types it reaches.
+    /// The schema with all the types that it references.
     pub schema: Arc<Schema>,
     /// Its own type.
     pub ty: TypeId,
-    /// Its rules.
+    /// Its hooks.
     pub hooks: Arc<dyn Hooks>,
-    /// The rules of the subresources through which its objects are updated, by their names.
+    /// The update strategies of its subresources, by name.
     pub strategies: BTreeMap<&'static str, Strategy>,
-    /// What its definition says of its objects; None of a built-in kind.
+    /// The settings from its CustomResourceDefinition; `None` for a built-in kind.
     pub custom: Option<Arc<Custom>>,
 }
 
-/// What is served below an object, as `status` or `scale`.
+/// A subresource, such as `status` or `scale`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subresource {
     /// Its name.
     pub name: String,
-    /// What it takes and gives; its group and version are empty if they are those of the resource.
+    /// The kind of its requests and responses. The group and version are empty if they are those of the resource.
     pub kind: GroupVersionKind,
     /// Its verbs.
     pub verbs: Vec<String>,
 }
 
-/// Where the `scale` subresource finds its numbers, as dotted paths.
+/// The fields of the `scale` subresource, as dotted paths.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScalePaths {
-    /// How many are wanted.
+    /// The desired replica count.
     pub spec_replicas: String,
-    /// How many there are.
+    /// The observed replica count.
     pub status_replicas: String,
-    /// The label selector that finds them.
+    /// The replicas' label selector.
     pub selector: Option<String>,
 }
 
@@ -113,12 +113,13 @@ impl Kind {
         self.verbs.iter().any(|v| v == verb)
     }
 
-    /// Whether its definition is being deleted: no object of it may be created then.
+    /// Whether its definition is being deleted, in which case no objects may be created.
     pub fn is_terminating(&self) -> bool {
         self.custom.as_ref().is_some_and(|custom| custom.terminating)
     }
 
-    /// The verbs that discovery lists. A terminating kind lists none that writes, though finalizers can still be removed.
+    /// The verbs that discovery lists. A terminating kind lists no write verbs, although finalizers can still be
+    /// removed.
     pub fn advertised_verbs(&self) -> Vec<&str> {
         let is_hidden = |verb: &str| self.is_terminating() && matches!(verb, "create" | "update" | "patch");
         self.verbs.iter().map(String::as_str).filter(|verb| !is_hidden(verb)).collect()
@@ -129,7 +130,7 @@ impl Kind {
         self.subresources.iter().find(|s| s.name == name)
     }
 
-    /// What is taken and given there: by a subresource, or by the resource itself if `subresource` is empty.
+    /// The request and response kind of a subresource, or of the resource itself if `subresource` is empty.
     pub fn gvk_at(&self, subresource: &str) -> GroupVersionKind {
         match self.subresource(subresource).map(|found| &found.kind) {
             Some(kind) if kind.version.is_empty() => GroupVersionKind { kind: kind.kind.clone(), ..self.gvk() },
@@ -150,7 +151,7 @@ impl Kind {
         zero::settle_all(&self.schema, self.ty, obj);
     }
 
-    /// Makes a new object what it may be at creation: an empty status, generation 1.
+    /// Prepares a new object for creation: an empty status and generation 1.
     pub fn prepare_create(&self, obj: &mut Value, ctx: &Context<'_>) {
         self.rules.disabled.drop_from(obj);
         if self.rules.empties_status {
@@ -162,7 +163,7 @@ impl Kind {
         self.hooks.prepare_create(obj, ctx);
     }
 
-    /// Makes an updated object what it may be: the old status, and a new generation if it counts as one.
+    /// Prepares an updated object: keeps the old status, and increments the generation if the change calls for it.
     pub fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context<'_>) {
         self.rules.disabled.drop_from(new);
         if self.rules.keeps_spec {
@@ -178,28 +179,29 @@ impl Kind {
         }
     }
 
-    /// Makes an object what is left of it in Kubernetes' store, and so in every answer: protobuf knows no empty lists
-    /// and maps, so where Go's encoder writes them they become `null`. Runs last, before the object is stored.
+    /// Normalizes an object as a round trip through Kubernetes' store would, which shows in every response. Protobuf
+    /// has no empty lists or maps, so they become `null` where Go's encoder writes them. Runs last, before the object
+    /// is stored.
     pub fn settle_stored(&self, obj: &mut Value) {
         self.hooks.settle_stored(obj);
         zero::settle_stored(&self.schema, self.ty, obj);
     }
 
-    /// What is wrong with a new object.
+    /// Validates a new object.
     pub fn validate_create(&self, obj: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = metadata::validate(self, obj);
         errors.extend(self.hooks.validate(obj, ctx));
         self.told(obj, errors)
     }
 
-    /// What is wrong with an update.
+    /// Validates an update.
     pub fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = metadata::validate_update(self, new, old);
         errors.extend(self.hooks.validate_update(new, old, ctx));
         self.told(new, errors)
     }
 
-    /// The mistakes of an object as upstream tells them.
+    /// Formats an object's errors as upstream reports them.
     fn told(&self, obj: &Value, mut errors: ErrorList) -> ErrorList {
         if self.custom.is_none() {
             errors.iter_mut().for_each(|error| internal::show(&self.schema, self.ty, obj, error));
@@ -207,16 +209,16 @@ impl Kind {
         metadata::once(errors)
     }
 
-    /// The refusal of an object with such mistakes.
+    /// The Invalid status for an object with these errors.
     pub fn invalid(&self, name: &str, errors: ErrorList) -> Status {
         let mut gvk = self.gvk();
-        // Kubernetes names the group that the kind has within it, which is that of the version it stores.
+        // Kubernetes reports the kind's internal group, which is that of its storage version.
         gvk.group = self.storage_version.split_once('/').map_or_else(String::new, |(group, _)| group.to_owned());
         Status::invalid(&gvk, name, errors)
     }
 
-    /// Makes an object that is updated through a subresource what it may be. Where that has no [`Strategy`] (`scale`, or
-    /// none at all) the object itself is updated.
+    /// Prepares an object that is updated through a subresource. If that has no [`Strategy`] (`scale`, or no
+    /// subresource), this is an update of the object itself.
     pub fn prepare_subresource(&self, subresource: &str, new: &mut Value, old: &Value, ctx: &Context<'_>) {
         let Some(strategy) = self.strategies.get(subresource) else { return self.prepare_update(new, old, ctx) };
         self.rules.disabled.drop_from(new);
@@ -227,7 +229,7 @@ impl Kind {
         }
     }
 
-    /// What is wrong with such an update.
+    /// Validates an update through a subresource.
     pub fn validate_subresource(&self, subresource: &str, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let Some(strategy) = self.strategies.get(subresource) else { return self.validate_update(new, old, ctx) };
         let mut errors = metadata::validate_update(self, new, old);
@@ -235,7 +237,7 @@ impl Kind {
         self.told(new, errors)
     }
 
-    /// The fields that nobody comes to own by writing there (upstream's `GetResetFields`).
+    /// The fields that a write to this subresource does not take ownership of (upstream's `GetResetFields`).
     pub fn reset_fields(&self, subresource: &str) -> &[&'static [&'static str]] {
         match subresource {
             "" if self.rules.keeps_spec => &[&["spec"], &["status"]],
@@ -244,7 +246,7 @@ impl Kind {
         }
     }
 
-    /// Warnings that go with the answer to a create or an update (`old` is the object before).
+    /// Warnings for the response to a create or update. `old` is the previous object.
     pub fn warnings(&self, obj: &Value, old: Option<&Value>, ctx: &Context<'_>) -> Vec<String> {
         let name = old.and_then(|_| self.rules.names.warning(meta::name(obj)));
         name.into_iter().chain(self.hooks.warnings(obj, old, ctx)).collect()
@@ -281,7 +283,7 @@ impl Kind {
         self.hooks.cells(obj, now)
     }
 
-    /// Puts a status in place; without one, that which Kubernetes encodes for an empty one.
+    /// Sets the status. With `None`, sets what Kubernetes encodes for an empty status.
     fn put_status(&self, obj: &mut Value, status: Option<&Value>) {
         let Some(map) = obj.as_object_mut() else { return };
         match status {

@@ -74,18 +74,18 @@ pub use strategy::Strategy;
 pub use table::{About, CellFn, Column, TableColumn};
 pub use versions::compare_versions;
 
-/// What can be wrong with the table of facts.
+/// An error in the table of facts.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A line of the table is not understood.
+    /// A line of the table cannot be parsed.
     #[error("facts, line {line}: {problem}")]
     Facts {
         /// The line.
         line: usize,
-        /// What is wrong with it.
+        /// The parse error.
         problem: String,
     },
-    /// Defaults are given for a type that the table has not.
+    /// Defaults are registered for a type that is not in the table.
     #[error("no type {name} to give defaults to")]
     UnknownType {
         /// The type.

@@ -1,4 +1,4 @@
-//! Validates metadata, whatever the kind.
+//! Validates the metadata of any kind.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -11,13 +11,13 @@ use trireme_machinery::path::Path;
 use crate::Kind;
 use crate::check::Node;
 
-/// All annotations of an object together may be this long.
+/// The maximum total size of an object's annotations.
 pub(crate) const MAX_ANNOTATIONS_BYTES: usize = 256 * 1024;
 const MAX_FIELD_MANAGER: usize = 128;
 const MAX_SUBRESOURCE_NAME: usize = 256;
 const IMMUTABLE: &str = "field is immutable";
 
-/// What is wrong with the metadata of a new object. Its name has been generated.
+/// Validates the metadata of a new object, whose name has already been generated.
 pub(crate) fn validate(kind: &Kind, obj: &Value) -> ErrorList {
     let (metadata, at) = (&obj["metadata"], Path::new("metadata"));
     let mut errors = validate_with(metadata, kind.namespaced, |name, prefix| kind.rules.names.check(name, prefix), &at);
@@ -25,7 +25,7 @@ pub(crate) fn validate(kind: &Kind, obj: &Value) -> ErrorList {
     errors
 }
 
-/// What is wrong with metadata that takes names of some rule.
+/// Validates metadata with a given naming rule.
 pub(crate) fn validate_with(
     metadata: &Value,
     namespaced: bool,
@@ -68,20 +68,20 @@ pub(crate) fn validate_with(
     errors
 }
 
-/// What is wrong with the metadata that a template gives to what is made of it: it may have labels and annotations.
+/// Validates a template's metadata, which may only have labels and annotations.
 pub(crate) fn of_template(metadata: &Node<'_>, errors: &mut ErrorList) {
     errors.extend(annotations(metadata.get("annotations").value, &metadata.path.child("annotations")));
     errors.extend(labels(metadata.get("labels").value, &metadata.path.child("labels")));
     for key in metadata.value.as_object().into_iter().flatten().map(|(key, _)| key.as_str()) {
         if !matches!(key, "labels" | "annotations") && metadata.has(key) {
-            // Upstream makes the name of that of its own field.
+            // Upstream derives the name from that of its Go field.
             let key = if key == "uid" { "uID" } else { key };
             errors.push(field::forbidden(&metadata.path.child(key), "cannot be set"));
         }
     }
 }
 
-/// What is wrong with changed metadata.
+/// Validates a metadata update.
 pub(crate) fn validate_update(kind: &Kind, new: &Value, old: &Value) -> ErrorList {
     let at = Path::new("metadata");
     let (new, old) = (&new["metadata"], &old["metadata"]);
@@ -122,7 +122,7 @@ pub(crate) fn validate_update(kind: &Kind, new: &Value, old: &Value) -> ErrorLis
     errors
 }
 
-/// What creation and update check alike.
+/// The checks common to create and update.
 fn common(metadata: &Value, at: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     let generation = metadata["generation"].as_i64().unwrap_or_default();
@@ -136,7 +136,7 @@ fn common(metadata: &Value, at: &Path) -> ErrorList {
     errors
 }
 
-/// What is wrong with labels.
+/// Validates labels.
 pub fn labels(labels: &Value, at: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     for (key, value) in pairs(labels) {
@@ -146,7 +146,7 @@ pub fn labels(labels: &Value, at: &Path) -> ErrorList {
     errors
 }
 
-/// What is wrong with annotations.
+/// Validates annotations.
 pub fn annotations(annotations: &Value, at: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut size = 0;
@@ -205,7 +205,7 @@ fn owner_references(references: &Value, at: &Path) -> ErrorList {
     errors
 }
 
-/// An owner reference with what Go encodes always.
+/// An owner reference with the fields that Go always encodes.
 fn go_owner(reference: &Value) -> Value {
     let mut map: Map<String, Value> =
         ["apiVersion", "kind", "name", "uid"].into_iter().map(|k| (k.to_owned(), Value::from(""))).collect();
@@ -223,7 +223,7 @@ fn finalizers(metadata: &Value, at: &Path) -> ErrorList {
     errors
 }
 
-/// What is wrong with the name of a finalizer of a built-in kind: it is one of Kubernetes' own, or belongs to a domain.
+/// Validates a finalizer name on a built-in kind, which must be a standard one or be qualified by a domain.
 pub(crate) fn finalizer(name: &str, at: &Path) -> ErrorList {
     let mut errors: ErrorList =
         names::is_qualified_name(name).into_iter().map(|m| field::invalid(at, name, m)).collect();
@@ -236,7 +236,7 @@ fn standard_finalizer(name: &str, at: &Path) -> Option<field::Error> {
     (!fine).then(|| field::invalid(at, name, "name is neither a standard finalizer name nor is it fully qualified"))
 }
 
-/// The finalizers of a built-in kind.
+/// Validates the finalizers of a built-in kind.
 fn standard_finalizers(kind: &Kind, metadata: &Value, at: &Path) -> ErrorList {
     if !kind.rules.standard_finalizers {
         return ErrorList::new();
@@ -245,7 +245,7 @@ fn standard_finalizers(kind: &Kind, metadata: &Value, at: &Path) -> ErrorList {
     list.into_iter().enumerate().filter_map(|(i, f)| standard_finalizer(f, &at.child("finalizers").index(i))).collect()
 }
 
-/// Leaves of equal errors the first.
+/// Removes duplicate errors, keeping the first.
 pub(crate) fn once(errors: ErrorList) -> ErrorList {
     let mut seen = HashSet::with_capacity(errors.len());
     let is_new: Vec<bool> = errors.iter().map(|error| seen.insert(error)).collect();
@@ -273,7 +273,7 @@ fn managed_fields(entries: &Value, at: &Path) -> ErrorList {
     errors
 }
 
-/// What is wrong with the name of a field manager.
+/// Validates a field manager name.
 pub fn field_manager(name: &str, at: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     if name.len() > MAX_FIELD_MANAGER {
@@ -289,7 +289,7 @@ fn strings(list: &Value) -> Vec<&str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
-/// The pairs of a map of texts, in the order of their keys.
+/// The entries of a string map, sorted by key.
 fn pairs(map: &Value) -> BTreeMap<&str, &str> {
     map.as_object().into_iter().flatten().map(|(k, v)| (k.as_str(), v.as_str().unwrap_or_default())).collect()
 }

@@ -18,7 +18,7 @@ pub(crate) type Place = Vec<Step>;
 /// A type (`core.v1.PodSpec`), and fields of it or further below (`resources.claims`).
 pub(crate) type Fields = (&'static str, &'static [&'static str]);
 
-/// Finds such fields below a type, also within one another.
+/// Finds these fields below a type, including nested occurrences.
 pub(crate) fn find(schema: &Schema, ty: TypeId, fields: &[Fields]) -> Vec<Place> {
     let known = |(name, fields): &Fields| Some((schema.find(&facts::full_name(name))?, *fields));
     let fields = fields.iter().filter_map(known).collect();
@@ -30,7 +30,7 @@ pub(crate) fn find(schema: &Schema, ty: TypeId, fields: &[Fields]) -> Vec<Place>
 struct Search<'a> {
     schema: &'a Schema,
     fields: Vec<(TypeId, &'static [&'static str])>,
-    /// The names of the fields on the way; None stands for each item.
+    /// The field names along the path; `None` means every item.
     path: Vec<Option<&'a str>>,
     open: Vec<TypeId>,
     found: Vec<Place>,
@@ -64,7 +64,7 @@ impl Search<'_> {
         }
     }
 
-    /// The place of a field of the type that is visited.
+    /// The path of a field of the current type.
     fn place(&self, field: &str) -> Place {
         let above = self.path.iter().map(|step| step.map_or(Step::Each, |name| Step::Field(name.into())));
         above.chain(field.split('.').map(|name| Step::Field(name.into()))).collect()
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
     use crate::Registry;
 
-    /// Where a Deployment has them, as paths with dots.
+    /// The dotted paths of these fields in a Deployment.
     fn told(fields: &[Fields]) -> Vec<String> {
         let kind = Registry::builtin().by_kind("apps", "v1", "Deployment").unwrap();
         let step = |step: &Step| match step {

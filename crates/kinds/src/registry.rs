@@ -9,13 +9,13 @@ use trireme_machinery::schema::{Schema, TypeId};
 use crate::definition::type_name;
 use crate::{Kind, builtin};
 
-/// A set of kinds, found by resource or by kind. Kinds that CustomResourceDefinitions define are added to a copy.
+/// A set of kinds, indexed by resource and by kind. Kinds from CustomResourceDefinitions are added to a copy.
 #[derive(Debug, Clone, Default)]
 pub struct Registry {
     kinds: Vec<Arc<Kind>>,
     by_resource: HashMap<(String, String, String), Arc<Kind>>,
     by_kind: HashMap<(String, String, String), Arc<Kind>>,
-    /// By the place in the store; where several are, they are versions of the same objects.
+    /// By storage prefix. Kinds that share one are versions of the same objects.
     by_storage: HashMap<String, Vec<Arc<Kind>>>,
     schema: Arc<Schema>,
 }
@@ -23,17 +23,17 @@ pub struct Registry {
 static BUILTIN: LazyLock<Registry> = LazyLock::new(builtin::registry);
 
 impl Registry {
-    /// The kinds of Kubernetes itself.
+    /// The built-in Kubernetes kinds.
     pub fn builtin() -> &'static Registry {
         &BUILTIN
     }
 
-    /// A registry without kinds over a schema.
+    /// An empty registry over a schema.
     pub fn new(schema: Arc<Schema>) -> Self {
         Self { schema, ..Self::default() }
     }
 
-    /// Adds a kind; one of the same resource is replaced.
+    /// Adds a kind, replacing any with the same resource.
     pub fn insert(&mut self, kind: Arc<Kind>) {
         self.remove(&kind.group, &kind.version, &kind.plural);
         let key = |name: &str| (kind.group.clone(), kind.version.clone(), name.to_owned());
@@ -74,8 +74,8 @@ impl Registry {
         })
     }
 
-    /// The type of what says that it is of this version and kind: a resource's, that of a body which no resource has, or one
-    /// that every version has (`Status`, `DeleteOptions`).
+    /// The type for an apiVersion and kind: that of a resource, of a body that belongs to no resource, or one common to
+    /// all versions (`Status`, `DeleteOptions`).
     pub fn type_of(&self, api_version: &str, kind: &str) -> Option<TypeId> {
         let (group, version) = split_api_version(api_version);
         let find = |group: &str, version: &str| self.schema.find(&type_name(group, version, kind));
@@ -92,7 +92,7 @@ impl Registry {
         self.kinds.iter().any(|k| k.group == group)
     }
 
-    /// The types of the built-in kinds and of everything they reach.
+    /// The types of the built-in kinds and of everything that they reference.
     pub fn schema(&self) -> &Arc<Schema> {
         &self.schema
     }

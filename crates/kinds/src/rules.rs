@@ -7,42 +7,42 @@ use crate::disabled::Disabled;
 use crate::empties::Told;
 use crate::ip;
 
-/// How the names of configurations of admission end that come from files.
+/// The name suffix reserved for admission configurations loaded from files.
 const STATIC: &str = ".static.k8s.io";
 const RESERVED: &str = "names ending with \".static.k8s.io\" are reserved for static manifest-based configurations and cannot be \
                         managed via the API";
 
-/// What happens to dependents when a client names no propagation policy.
+/// What happens to dependents when a client specifies no propagation policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Propagation {
     /// They are deleted after their owner.
     Background,
-    /// They lose their owner and stay.
+    /// They are orphaned.
     Orphan,
-    /// The garbage collector does not look at the kind, so nothing waits for it, whatever a client names.
+    /// The garbage collector ignores the kind, so deletion never waits for it, whatever the client specifies.
     Unsupported,
 }
 
-/// Which names a kind takes.
+/// A kind's naming rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameRule {
     /// A DNS subdomain (most kinds).
     Subdomain,
-    /// The same where upstream's types declare it.
+    /// A DNS subdomain, where upstream validates it declaratively.
     DeclaredSubdomain,
-    /// A DNS subdomain, but none that is kept for configurations of admission that come from files.
+    /// A DNS subdomain, except for names reserved for admission configurations loaded from files.
     Configuration,
     /// A DNS label.
     Label,
-    /// Anything that can stand in a path (RBAC, events).
+    /// Any valid path segment (RBAC, events).
     PathSegment,
-    /// An IP address, written as it always is.
+    /// An IP address in canonical form.
     IpAddress,
-    /// What the kind's own validation says.
+    /// Left to the kind's own validation.
     OfKind,
 }
 
-/// What a kind states about itself that needs no code. The defaults are what most kinds do.
+/// A kind's declarative properties. The defaults suit most kinds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
     /// `metadata.generation` counts changes of the spec.
@@ -53,28 +53,29 @@ pub struct Rules {
     pub keeps_status: bool,
     /// It keeps the old spec as well.
     pub keeps_spec: bool,
-    /// Whether an update may come without a resourceVersion.
+    /// Whether an update may omit the resourceVersion.
     pub unconditional_update: bool,
     /// Whether a PUT of an absent object creates it.
     pub create_on_update: bool,
-    /// What happens to dependents when a client names no propagation policy.
+    /// What happens to dependents when a client specifies no propagation policy.
     pub propagation: Propagation,
-    /// Which names it takes.
+    /// The naming rule.
     pub names: NameRule,
-    /// What a client is warned of that deletes and names no propagation policy.
+    /// The warning for a delete without a propagation policy.
     pub propagation_warning: Option<&'static str>,
-    /// The first deletion only marks an object, for what is in it to be removed: see
+    /// The first delete only marks the object, so that its contents can be removed: see
     /// [`Hooks::prepare_termination`](crate::Hooks::prepare_termination).
     pub terminates: bool,
-    /// A deletion answers with the object, not with a Status.
+    /// A delete returns the object instead of a Status.
     pub returns_deleted: bool,
-    /// The status keeps account of what requests use up. The API server writes that in its own name, whoever asks.
+    /// The status tracks the usage that requests consume. The API server writes it as itself, whichever user made the
+    /// request.
     pub keeps_account: bool,
-    /// Finalizers without a domain are Kubernetes' own only.
+    /// Only the standard finalizers may lack a domain.
     pub standard_finalizers: bool,
     /// Fields that are dropped when an object is written.
     pub disabled: Disabled,
-    /// Lists and maps that are told from none even where they are empty.
+    /// Lists and maps for which empty is distinguished from nil.
     pub told: Told,
 }
 
@@ -101,9 +102,9 @@ impl Default for Rules {
 }
 
 impl NameRule {
-    /// What is wrong with a name; with `prefix` it is a generateName, which something is appended to.
+    /// Validates a name. With `prefix` it is a generateName, to which a suffix will be appended.
     pub fn check(self, name: &str, prefix: bool) -> Vec<String> {
-        // What is appended to a prefix starts and ends like a name, so a dash at its end does not count.
+        // The generated suffix starts and ends like a name, so a trailing dash in the prefix is allowed.
         let masked = if prefix { names::mask_trailing_dash(name) } else { name.to_owned() };
         match self {
             Self::DeclaredSubdomain if !prefix => names::is_long_name(name),
@@ -122,7 +123,7 @@ impl NameRule {
         }
     }
 
-    /// What those are warned of who update an object that got its name before it was refused.
+    /// The warning for an update of an object whose name predates the rule that now rejects it.
     pub(crate) fn warning(self, name: &str) -> Option<String> {
         (self == Self::Configuration && name.ends_with(STATIC)).then(|| format!("metadata.name: {RESERVED}"))
     }
@@ -135,7 +136,7 @@ mod tests {
 
     use crate::{Context, Registry};
 
-    /// By upstream's `ValidateStaticSuffix` and `WarningsForStaticSuffix`, which all kinds of the group ask.
+    /// Follows upstream's `ValidateStaticSuffix` and `WarningsForStaticSuffix`, which all kinds of the group use.
     #[test]
     fn configurations_of_admission_leave_static_names_alone() {
         let kinds = Registry::builtin().iter().filter(|kind| kind.group == "admissionregistration.k8s.io");
@@ -148,7 +149,7 @@ mod tests {
             let context = Context::internal(Timestamp::UNIX_EPOCH);
             let errors = kind.validate_create(&object, &context);
             assert_eq!(errors.iter().any(|error| error.to_string() == why), is_static, "{} {errors:?}", kind.plural);
-            // Who has one already may change it.
+            // An existing object with such a name can still be updated.
             let told = is_static.then(|| why.replace("Invalid value: \"a.static.k8s.io\": ", ""));
             assert_eq!(kind.warnings(&object, Some(&object), &context), Vec::from_iter(told), "{}", kind.plural);
             assert!(kind.warnings(&object, None, &context).is_empty(), "{}", kind.plural);

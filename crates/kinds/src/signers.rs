@@ -9,7 +9,7 @@ use crate::rules::NameRule;
 
 const MAX_DOMAIN: usize = 253;
 
-/// What is wrong with the name of a signer: `example.com/signer-name`.
+/// Validates a signer name: `example.com/signer-name`.
 pub(crate) fn name(signer: &Node<'_>, errors: &mut ErrorList) {
     let name = signer.text();
     if name.is_empty() {
@@ -33,7 +33,7 @@ pub(crate) fn name(signer: &Node<'_>, errors: &mut ErrorList) {
     labels(path, names::is_dns1123_subdomain, signer, errors);
 }
 
-/// What is wrong with the first of the labels that are not as they should be.
+/// Reports the first invalid label.
 fn labels(segment: &str, rule: fn(&str) -> Vec<String>, signer: &Node<'_>, errors: &mut ErrorList) {
     let wrong = segment.split('.').map(|label| (label, rule(label))).find(|(_, wrong)| !wrong.is_empty());
     for (label, why) in wrong.into_iter().flat_map(|(label, wrong)| wrong.into_iter().map(move |why| (label, why))) {
@@ -41,19 +41,19 @@ fn labels(segment: &str, rule: fn(&str) -> Vec<String>, signer: &Node<'_>, error
     }
 }
 
-/// How long certificates of a signer may live at most, in seconds: 91 days, or a day if it is one of Kubernetes.
+/// The maximum lifetime of a signer's certificates in seconds: 91 days, or one day for Kubernetes' own signers.
 pub(crate) fn max_life(signer: &str) -> i64 {
     let host = signer.split('/').next().unwrap_or_default();
     let days = if host == "kubernetes.io" || host.ends_with(".kubernetes.io") { 1 } else { 91 };
     days * 24 * 3600
 }
 
-/// What is wrong with what a Pod's author tells a signer: keys have a domain.
+/// Validates the annotations that a Pod's author passes to a signer. Keys must have a domain.
 pub(crate) fn annotations(annotations: &Node<'_>, errors: &mut ErrorList) {
     let mut size = 0;
     for (key, value) in annotations.value.as_object().into_iter().flatten() {
         size += key.len() + value.as_str().unwrap_or_default().len();
-        // Upstream looks at them, and shows them, in small letters.
+        // Upstream validates and reports the keys in lower case.
         let key = key.to_lowercase();
         let mut wrong = names::is_qualified_name(&key);
         if wrong.is_empty() && !key.contains('/') {
@@ -66,7 +66,7 @@ pub(crate) fn annotations(annotations: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// What is wrong with the name of a ClusterTrustBundle: that of one with a signer begins with the signer's, with colons
+/// Validates a ClusterTrustBundle name. If the bundle has a signer, its name must start with the signer's, with colons
 /// for slashes. With `prefix` it is a generateName.
 pub(crate) fn bundle_name(signer: &str, name: &str, prefix: bool) -> Vec<String> {
     if signer.is_empty() {
@@ -82,7 +82,7 @@ pub(crate) fn bundle_name(signer: &str, name: &str, prefix: bool) -> Vec<String>
     }
 }
 
-/// The signer that a ClusterTrustBundle's name speaks of; empty if of none.
+/// The signer in a ClusterTrustBundle's name; empty if there is none.
 pub(crate) fn signer_of_bundle(name: &str) -> String {
     name.rsplit_once(':').map(|(signer, _)| signer.replace(':', "/")).unwrap_or_default()
 }

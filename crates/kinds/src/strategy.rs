@@ -10,14 +10,14 @@ use trireme_machinery::tree;
 use crate::declared::{CheckUpdate, Warn};
 use crate::hooks::Context;
 
-/// The names that lead from an object to one of its fields.
+/// The path from an object to one of its fields.
 pub(crate) type FieldPath = &'static [&'static str];
-/// Completes a new object (first) that takes the place of an old one.
+/// Prepares a new object (the first argument), given the old one.
 type Prepare = fn(&mut Value, &Value, &Context<'_>);
-/// Says what is wrong with it.
+/// Validates an update.
 type Validate = dyn Fn(&Value, &Value, &Context<'_>) -> ErrorList + Send + Sync;
 
-/// The rules of an update through a subresource. None can be made without saying how it is checked.
+/// The strategy for updates through a subresource. Every constructor requires a choice of validation.
 #[derive(Clone)]
 pub struct Strategy {
     reset: Vec<FieldPath>,
@@ -28,7 +28,7 @@ pub struct Strategy {
 }
 
 impl Strategy {
-    /// One whose check needs more than the two objects: the time, or a schema.
+    /// A strategy whose validation needs more than the two objects, such as the time or a schema.
     pub(crate) fn new(validate: impl Fn(&Value, &Value, &Context<'_>) -> ErrorList + Send + Sync + 'static) -> Self {
         Self {
             reset: Vec::new(),
@@ -39,7 +39,7 @@ impl Strategy {
         }
     }
 
-    /// One that checks the new object against the old.
+    /// A strategy that validates the new object against the old.
     pub(crate) fn checked(check: CheckUpdate) -> Self {
         Self::new(move |new, old, _| {
             let mut errors = ErrorList::new();
@@ -48,30 +48,30 @@ impl Strategy {
         })
     }
 
-    /// One of which upstream checks nothing but the metadata.
+    /// A strategy for which upstream validates only the metadata.
     pub(crate) fn unchecked() -> Self {
         Self::checked(|_, _, _| {})
     }
 
-    /// The field stays what it was, and so the writer does not come to own it.
+    /// Resets the field to its old value, so the client does not take ownership of it.
     pub(crate) fn resets(mut self, field: FieldPath) -> Self {
         self.reset.push(field);
         self.never_owns(field)
     }
 
-    /// The writer does not come to own the field, even by changing it.
+    /// The client does not take ownership of the field, even by changing it.
     pub(crate) fn never_owns(mut self, field: FieldPath) -> Self {
         self.unowned.push(field);
         self
     }
 
-    /// What is done to the object after its fields are reset.
+    /// Sets the function that runs after the fields are reset.
     pub(crate) fn prepared_by(mut self, prepare: Prepare) -> Self {
         self.prepare = prepare;
         self
     }
 
-    /// What the writer is warned of.
+    /// Sets the warnings.
     pub(crate) fn warns(mut self, warn: Warn) -> Self {
         self.warn = warn;
         self
@@ -82,12 +82,12 @@ impl Strategy {
         (self.warn)(new)
     }
 
-    /// The fields that a writer does not come to own.
+    /// The fields that a client does not take ownership of.
     pub(crate) fn unowned(&self) -> &[FieldPath] {
         &self.unowned
     }
 
-    /// Makes the new object what it may be.
+    /// Resets and prepares the new object.
     pub(crate) fn prepare(&self, new: &mut Value, old: &Value, ctx: &Context<'_>) {
         for field in &self.reset {
             match field {
@@ -98,7 +98,7 @@ impl Strategy {
         (self.prepare)(new, old, ctx);
     }
 
-    /// What is wrong with it, metadata aside.
+    /// Validates the update, except for the metadata.
     pub(crate) fn validate(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         (self.validate)(new, old, ctx)
     }
@@ -110,17 +110,17 @@ impl fmt::Debug for Strategy {
     }
 }
 
-/// Makes a field what it is in the old object, be that absent.
+/// Resets a field to its value in the old object, or removes it if it was absent.
 pub(crate) fn reset(new: &mut Value, old: &Value, field: &[&str]) {
     match tree::get(old, field) {
-        // Mostly it is the same already, and a look costs less than a copy.
+        // The field is usually unchanged, and comparing is cheaper than copying.
         before if before == tree::get(new, field) => {}
         Some(before) => tree::set(new, field, before.clone()),
         None => _ = tree::remove(new, field),
     }
 }
 
-/// Resets what clients can change of the metadata, but for who owns what (upstream's `ResetObjectMetaForStatus`).
+/// Resets the client-writable metadata, except for managed fields (upstream's `ResetObjectMetaForStatus`).
 pub(crate) fn reset_metadata(new: &mut Value, old: &Value) {
     for key in ["labels", "annotations", "finalizers", "ownerReferences", "deletionTimestamp"] {
         reset(new, old, &["metadata", key]);

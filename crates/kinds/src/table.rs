@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::cells;
 
-/// Makes the cell of one column.
+/// Computes the cell of one column.
 pub type CellFn = fn(&Value, Timestamp) -> Value;
 
 /// A column of a Table, as it is published.
@@ -17,11 +17,11 @@ pub struct Column {
     pub ty: String,
     /// The format of its cells (`name`), mostly empty.
     pub format: String,
-    /// What it means; empty if that is the description of a field.
+    /// Its description; empty if it comes from a field.
     pub description: String,
     /// The type (by its published name) and field whose description is that of the column.
     pub doc: Option<(String, String)>,
-    /// 0 for what is always shown, more for `-o wide`.
+    /// 0 for columns that are always shown, higher for `-o wide`.
     pub priority: i32,
 }
 
@@ -36,12 +36,12 @@ pub struct TableColumn {
     cell: CellFn,
 }
 
-/// What a column means.
+/// A column's description.
 #[derive(Debug, Clone, Copy)]
 pub enum About {
-    /// In these words.
+    /// Literal text.
     Words(&'static str),
-    /// As the field of a type is described (`core.v1.PodSpec`, `nodeName`).
+    /// The description of a type's field (`core.v1.PodSpec`, `nodeName`).
     Field(&'static str, &'static str),
 }
 
@@ -74,22 +74,22 @@ pub(crate) const fn wide(name: &'static str, ty: &'static str, about: About, cel
     TableColumn { name, ty, format: "", about, priority: 1, cell }
 }
 
-/// What a column means, in words.
+/// A literal column description.
 pub(crate) const fn words(text: &'static str) -> About {
     About::Words(text)
 }
 
-/// What a column means: what a field means.
+/// A column description taken from a field.
 pub(crate) const fn field(ty: &'static str, name: &'static str) -> About {
     About::Field(ty, name)
 }
 
-/// The columns that show the containers of a template.
+/// The column for a template's containers.
 pub(crate) const fn containers(cell: CellFn) -> TableColumn {
     wide("Containers", "string", words("Names of each container in the template."), cell)
 }
 
-/// The columns that show the images of a template.
+/// The column for a template's images.
 pub(crate) const fn images(cell: CellFn) -> TableColumn {
     wide("Images", "string", words("Images referenced by each container in the template."), cell)
 }
@@ -97,7 +97,7 @@ pub(crate) const fn images(cell: CellFn) -> TableColumn {
 // === impl TableColumn ===
 
 impl TableColumn {
-    /// The same column with the format of names.
+    /// Sets the column's format.
     pub(crate) const fn formatted(mut self, format: &'static str) -> Self {
         self.format = format;
         self

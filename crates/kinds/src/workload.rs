@@ -8,7 +8,7 @@ use trireme_machinery::names;
 use crate::check::{NOT_NEGATIVE, Node};
 use crate::core::pod_spec;
 
-/// The selector of a workload must be there and select something; `what` is said of an empty one.
+/// A workload's selector must be set and non-empty. `what` is used in the error for an empty one.
 pub(crate) fn selector(spec: &Node<'_>, what: &str, errors: &mut ErrorList) {
     if !spec.has("selector") {
         errors.push(field::required(&spec.path.child("selector"), ""));
@@ -26,8 +26,8 @@ pub(crate) fn not_empty(spec: &Node<'_>, what: &str, errors: &mut ErrorList) {
     }
 }
 
-/// The template must carry the labels that the selector selects; with `empty` also an empty selector must select them.
-/// `wrong` is what is said of a selector that cannot be one.
+/// The template's labels must match the selector; with `empty`, an empty selector is checked too. `wrong` is the
+/// message for an invalid selector.
 pub(crate) fn template_labels(spec: &Node<'_>, empty: bool, wrong: Option<&str>, errors: &mut ErrorList) {
     let given = spec.get("selector");
     let selector = match Selector::from_label_selector(given.value) {
@@ -49,7 +49,7 @@ pub(crate) fn template_labels(spec: &Node<'_>, empty: bool, wrong: Option<&str>,
     }
 }
 
-/// A template whose Pods always run; `what` names the workload.
+/// Validates a template whose Pods must always restart. `what` names the workload.
 pub(crate) fn always_running(spec: &Node<'_>, template: &Node<'_>, what: &str, errors: &mut ErrorList) {
     let _ = spec;
     let pod = template.get("spec");
@@ -59,12 +59,12 @@ pub(crate) fn always_running(spec: &Node<'_>, template: &Node<'_>, what: &str, e
     pod.forbidden("activeDeadlineSeconds", &format!("activeDeadlineSeconds in {what} is not Supported"), errors);
 }
 
-/// The template of a workload.
+/// Validates a workload's template.
 pub(crate) fn template(spec: &Node<'_>, errors: &mut ErrorList) {
     errors.extend(pod_spec::template(&spec.get("template")));
 }
 
-/// A number that is not negative, or a percentage.
+/// The value must be a non-negative number or a percentage.
 pub(crate) fn number_or_percent(node: &Node<'_>, errors: &mut ErrorList) {
     match node.value {
         Value::String(text) => {
@@ -78,7 +78,7 @@ pub(crate) fn number_or_percent(node: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// A percentage of at most a hundred.
+/// A percentage must not exceed 100.
 pub(crate) fn at_most_all(node: &Node<'_>, errors: &mut ErrorList) {
     if percent(node).is_some_and(|p| p > 100) {
         errors.push(field::invalid(&node.path, node.value, "must not be greater than 100%"));
@@ -90,17 +90,17 @@ fn percent(node: &Node<'_>) -> Option<i64> {
     text.trim_end_matches('%').parse().ok()
 }
 
-/// The number itself, of a percentage too.
+/// The numeric value of an integer or a percentage.
 pub(crate) fn amount(node: &Node<'_>) -> i64 {
     percent(node).or_else(|| node.value.as_i64()).or_else(|| node.value.as_str()?.parse().ok()).unwrap_or_default()
 }
 
-/// The status of a ReplicaSet or a ReplicationController.
+/// Validates the status of a ReplicaSet or ReplicationController.
 pub(crate) fn replicas_status(new: &Value, _: &Value, errors: &mut ErrorList) {
     status_counts(new, &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"], "readyReplicas", errors);
 }
 
-/// The counts of a status: none is negative, none is more than `replicas`, and what is available is ready.
+/// Validates the counts of a status: none is negative or above `replicas`, and available does not exceed ready.
 pub(crate) fn status_counts(obj: &Value, counts: &[&str], ready: &str, errors: &mut ErrorList) {
     let status = Node::of(obj, "status");
     for key in counts.iter().chain(&["replicas", "observedGeneration", "collisionCount", "terminatingReplicas"]) {
@@ -115,7 +115,7 @@ pub(crate) fn status_counts(obj: &Value, counts: &[&str], ready: &str, errors: &
     }
 }
 
-/// How often names collided never gets less.
+/// The collision count must not decrease.
 pub(crate) fn collisions(new: &Value, old: &Value, errors: &mut ErrorList) {
     let count = |obj: &Value| obj["status"]["collisionCount"].as_i64();
     if let Some(had) = count(old)

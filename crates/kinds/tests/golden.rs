@@ -1,4 +1,4 @@
-//! The recorded documents of Kubernetes.
+//! Documents recorded from Kubernetes.
 
 use serde_json::Value;
 use trireme_testkit::golden;

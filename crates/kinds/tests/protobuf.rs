@@ -1,7 +1,7 @@
-//! What is written in protobuf out of an object's text, against what Kubernetes' `.proto` files and the encoding of protobuf say.
+//! Checks the protobuf encoding of JSON objects against Kubernetes' `.proto` files and the protobuf wire format.
 //!
-//! The texts have their fields in the order of the alphabet or in none. What Go keeps by value stands in the message though
-//! nobody set it: so says the code that upstream generates.
+//! The JSON has its fields in alphabetical or arbitrary order. Fields that Go holds by value appear in the message even
+//! if unset, as in upstream's generated code.
 
 use serde_json::{Deserializer, json};
 use trireme_kinds::Registry;
@@ -14,7 +14,7 @@ fn written(type_name: &str, json: &str) -> Vec<u8> {
     writer.finish()
 }
 
-/// Groups of seven bits, the lowest first; all but the last have the eighth.
+/// Groups of seven bits, least significant first. All but the last have the eighth bit set.
 fn varint(value: u64) -> Vec<u8> {
     if value < 128 { vec![value as u8] } else { [vec![(value % 128 + 128) as u8], varint(value / 128)].concat() }
 }
@@ -35,7 +35,7 @@ fn message<const N: usize>(field: u64, fields: [Vec<u8>; N]) -> Vec<u8> {
     text(field, fields.concat())
 }
 
-/// `metadata`, with the `creationTimestamp` and the fields behind it.
+/// `metadata`, with the `creationTimestamp` and the fields that follow it.
 fn metadata<const N: usize>(name: &str, created: Vec<u8>, more: [Vec<u8>; N]) -> Vec<u8> {
     let texts = [text(1, name), text(2, ""), text(3, ""), text(4, ""), text(5, ""), text(6, "")];
     message(1, [texts.concat(), number(7, 0), text(8, created), more.concat()])

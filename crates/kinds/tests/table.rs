@@ -8,7 +8,7 @@ use trireme_machinery::schema::{ListKind, Shape};
 
 use crate::golden::document;
 
-/// Every resource of the discovery documents is there with its names, scope, verbs and subresources, and no other.
+/// The registry has exactly the resources of the discovery documents, with their names, scope, verbs and subresources.
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
 fn the_registry_is_what_discovery_says() {
@@ -86,7 +86,7 @@ fn texts(list: &Value) -> Vec<&str> {
     list.as_array().into_iter().flatten().map(|v| v.as_str().unwrap()).collect()
 }
 
-/// The table of facts says of every published type what the published schema says.
+/// The table of facts agrees with the published schema for every published type.
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
 fn the_facts_are_what_is_published() {
@@ -95,7 +95,7 @@ fn the_facts_are_what_is_published() {
     let (mut types, mut fields) = (0, 0);
     for (name, definition) in published["definitions"].as_object().unwrap() {
         let Some(properties) = definition["properties"].as_object() else { continue };
-        // The version document and the watch event are no API types.
+        // The version document and the watch event are not API types.
         let Some(id) = schema.find(name) else {
             assert!(name.ends_with(".version.Info") || name.ends_with(".WatchEvent"), "no type {name}");
             continue;
@@ -136,8 +136,8 @@ fn the_facts_are_what_is_published() {
     assert!(types > 600 && fields > 2400, "{types} types, {fields} fields");
 }
 
-/// Each field has a protobuf number of its own. (A Table has no protobuf encoding; apiVersion and kind of whole objects
-/// travel in the envelope; embedded structures have numbers of their own.)
+/// Each field has a unique protobuf number. (A Table has no protobuf encoding, the apiVersion and kind of whole objects
+/// are in the envelope, and embedded structs have their own numbers.)
 #[test]
 fn protobuf_numbers_are_there_and_differ() {
     for (_, ty) in Registry::builtin().schema().iter().filter(|(_, ty)| !ty.name.contains(".meta.v1.Table")) {

@@ -1,10 +1,10 @@
-//! Validation in the words of Kubernetes: cases of `validation_test.go` of the groups.
+//! Validation messages, with cases from each group's upstream `validation_test.go`.
 
 use serde_json::{Value, json};
 use trireme_kinds::{Context, Registry};
 use trireme_machinery::schema::decode::Strictness;
 
-/// What is said of a new object, each mistake on a line.
+/// The errors for a new object, one per line.
 fn refusal(group: &str, kind: &str, mut obj: Value) -> String {
     let kind = Registry::builtin().by_kind(group, "v1", kind).unwrap();
     if obj["metadata"].is_null() {
@@ -18,7 +18,7 @@ fn refusal(group: &str, kind: &str, mut obj: Value) -> String {
     errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
-/// `base` with what `change` has.
+/// `base` with `change` merged in.
 pub(crate) fn with(base: &Value, change: &Value) -> Value {
     let mut out = base.clone();
     match (&mut out, change) {

@@ -4,7 +4,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
-/// Reads `10.244.3.4/16`: the address as it is written, and the bits. Kubernetes takes no zeros before the bits.
+/// Parses `10.244.3.4/16` into the unmasked address and the prefix length. As in Kubernetes, the length may not have
+/// leading zeros.
 #[must_use]
 pub fn parse(text: &str) -> Option<(IpAddr, u8)> {
     let (address, bits) = text.split_once('/')?;
@@ -15,7 +16,7 @@ pub fn parse(text: &str) -> Option<(IpAddr, u8)> {
     Some((address, bits))
 }
 
-/// The first address of the range that an address is in.
+/// The network address for an address and a prefix length.
 #[must_use]
 pub fn network(address: IpAddr, bits: u8) -> IpAddr {
     match address {
@@ -51,7 +52,7 @@ impl Cidr {
         Ipv4Addr::from(u32::from(self.first) | !mask(self.bits))
     }
 
-    /// How many leading bits its addresses share.
+    /// The prefix length.
     #[must_use]
     pub fn bits(self) -> u8 {
         self.bits

@@ -18,7 +18,7 @@ pub fn holds(object: &Value, ty: &str) -> bool {
     all(object).iter().any(|condition| condition["type"] == ty && condition["status"] == "True")
 }
 
-/// Says of an object whether a condition holds. The time of its last transition moves only with its status.
+/// Sets a condition. Its last transition time changes only when its status does.
 pub fn set(object: &mut Value, ty: &str, holds: bool, reason: &str, message: &str, now: &str) {
     let status = if holds { "True" } else { "False" };
     let since = match find(object, ty) {

@@ -8,9 +8,9 @@ use std::ops::Range;
 
 /// How many lines are shown around a change.
 const CONTEXT: usize = 3;
-/// From so many lines on, those that stand in more than one of a hundred places don't begin a run.
+/// In texts of at least this many lines, a line that makes up more than 1% of them cannot start a run.
 const LONG: usize = 200;
-/// Longer texts are told as changed from the first line that differs to the last.
+/// Longer texts are reported as one change, from the first differing line to the last.
 const LONGEST: usize = 3_000;
 
 /// A run of lines that both texts have.
@@ -20,7 +20,7 @@ struct Run {
     length: usize,
 }
 
-/// Lines that became others.
+/// A range of replaced lines.
 #[derive(Debug, Clone, PartialEq)]
 struct Change {
     old: Range<usize>,
@@ -30,11 +30,11 @@ struct Change {
 struct Texts<'a> {
     old: Vec<&'a str>,
     new: Vec<&'a str>,
-    /// Where a line stands in the new text.
+    /// The positions of each line in the new text.
     places: HashMap<&'a str, Vec<usize>>,
 }
 
-/// The hunks of the difference between two texts; nothing if there is none.
+/// Returns the hunks of the diff between two texts; empty if they are equal.
 pub fn unified(old: &str, new: &str) -> String {
     let texts = Texts::new(old, new);
     let changes = texts.changes();
@@ -76,7 +76,7 @@ impl<'a> Texts<'a> {
         between.filter(|change| !change.old.is_empty() || !change.new.is_empty()).collect()
     }
 
-    /// The runs within parts of the texts, in their order.
+    /// Collects the runs within these ranges, in order.
     fn runs(&self, old: Range<usize>, new: Range<usize>, runs: &mut Vec<Run>) {
         let run = self.longest(&old, &new);
         if run.length == 0 {
@@ -92,10 +92,10 @@ impl<'a> Texts<'a> {
         }
     }
 
-    /// The longest run; of equals, the first.
+    /// The longest run; the first one on a tie.
     fn longest(&self, old: &Range<usize>, new: &Range<usize>) -> Run {
         let mut best = Run { old: old.start, new: new.start, length: 0 };
-        // How long the run is that ends with the line before and the one at this place.
+        // For each position in the new text, the length of the run that ends there and at the previous old line.
         let mut lengths: HashMap<usize, usize> = HashMap::new();
         for at in old.clone() {
             let places = self.places.get(self.old[at]).map_or(&[][..], Vec::as_slice);
@@ -111,7 +111,7 @@ impl<'a> Texts<'a> {
             }
             lengths = next;
         }
-        // Lines that are everywhere begin no run, but belong to one.
+        // Popular lines cannot start a run, but can extend one.
         while best.old > old.start && best.new > new.start && self.old[best.old - 1] == self.new[best.new - 1] {
             best = Run { old: best.old - 1, new: best.new - 1, length: best.length + 1 };
         }
@@ -124,7 +124,7 @@ impl<'a> Texts<'a> {
         best
     }
 
-    /// The lines that both texts begin and end with.
+    /// Adds the common prefix and suffix as runs.
     fn ends(&self, runs: &mut Vec<Run>) {
         let same = |pair: &(&&str, &&str)| pair.0 == pair.1;
         let first = self.old.iter().zip(&self.new).take_while(same).count();
@@ -159,7 +159,7 @@ impl<'a> Texts<'a> {
     }
 }
 
-/// The first line, counted from 1, and how many there are. No line is behind the one that is named.
+/// Formats the first line, counted from 1, and the line count. An empty range names the line before it.
 fn place(lines: &Range<usize>) -> String {
     match lines.len() {
         0 => format!("{},0", lines.start),
@@ -176,7 +176,7 @@ mod tests {
         text.split(' ').map(|line| format!("{line}\n")).collect()
     }
 
-    /// What `difflib.unified_diff` of Python says.
+    /// The expected output is from Python's `difflib.unified_diff`.
     #[test]
     fn hunks_are_those_of_difflib() {
         for (old, new, told) in [

@@ -8,10 +8,10 @@ const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000_000_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
-/// The most nanoseconds that a negative duration has.
+/// The largest magnitude of a negative duration, in nanoseconds.
 const MOST: u64 = 1 << 63;
 
-/// The nanoseconds of a duration, as Go reads it.
+/// Parses a duration into nanoseconds, as Go does.
 pub fn parse(text: &str) -> Result<i64, Error> {
     let invalid = || Error::Duration(format!("time: invalid duration {}", quote(text)));
     let (negative, mut rest) = match text.strip_prefix('-') {
@@ -61,7 +61,7 @@ pub fn parse(text: &str) -> Result<i64, Error> {
     }
 }
 
-/// The form in which Go writes a duration of so many nanoseconds.
+/// Formats nanoseconds as Go formats a duration.
 pub fn format(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let text = match nanoseconds.unsigned_abs() {
@@ -81,7 +81,7 @@ pub fn format(nanoseconds: i64) -> String {
     format!("{sign}{text}")
 }
 
-/// The form that Kubernetes answers with.
+/// The canonical form that Kubernetes returns.
 pub fn canonical(text: &str) -> Result<String, Error> {
     parse(text).map(format)
 }
@@ -91,7 +91,7 @@ fn digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }
 
-/// The nanoseconds of what stands after the point. Places that a number has no room for are dropped.
+/// Converts a fractional part to nanoseconds. Digits that would overflow are dropped.
 fn part_of(fraction: &str, unit: u64) -> u64 {
     let (mut number, mut scale) = (0u64, 1f64);
     for digit in fraction.bytes() {
@@ -102,7 +102,7 @@ fn part_of(fraction: &str, unit: u64) -> u64 {
     (number as f64 * (unit as f64 / scale)) as u64
 }
 
-/// With the places after the point that are not zero.
+/// Formats in a unit, without trailing zeros in the fraction.
 fn in_unit(nanoseconds: u64, unit: u64, name: &str) -> String {
     let fraction = format!("{:09}", nanoseconds % unit * (SECOND / unit));
     let fraction = fraction.trim_end_matches('0');
@@ -114,7 +114,7 @@ fn in_unit(nanoseconds: u64, unit: u64, name: &str) -> String {
 mod tests {
     use super::*;
 
-    // Answers of Go's `time.ParseDuration` and `Duration.String`.
+    // The expected values are from Go's `time.ParseDuration` and `Duration.String`.
     #[test]
     fn durations_are_canonical() {
         let same = |text: &str| canonical(text).unwrap();

@@ -1,19 +1,19 @@
 //! Parse errors. Validation errors are in [`crate::field`], and API errors in [`crate::status`].
 
-/// What can be wrong with text that this crate reads; each message is what Kubernetes says about it.
+/// An error in text that this crate parses. Each message matches Kubernetes'.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A selector of labels or fields that does not parse.
     #[error("{0}")]
     Selector(String),
-    /// A quantity that has not the form of one.
+    /// A malformed quantity.
     #[error("quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'")]
     QuantityForm,
     /// A quantity whose number does not parse.
     #[error("unable to parse numeric part of quantity")]
     QuantityNumber,
-    /// A quantity whose suffix does not exist.
+    /// A quantity with an unknown suffix.
     #[error("unable to parse quantity's suffix")]
     QuantitySuffix,
     /// Neither a number nor a percentage.
@@ -22,7 +22,7 @@ pub enum Error {
     /// A time that is not RFC 3339.
     #[error("{0}")]
     Time(String),
-    /// A duration that Go would not read.
+    /// A duration that Go would reject.
     #[error("{0}")]
     Duration(String),
     /// A body that is not JSON.
@@ -34,19 +34,19 @@ pub enum Error {
     /// A body that is not protobuf.
     #[error("{0}")]
     Protobuf(String),
-    /// A patch that does not have the form of one.
+    /// A malformed patch.
     #[error("{0}")]
     PatchForm(String),
     /// A patch that cannot be applied to this object.
     #[error("{0}")]
     PatchApply(String),
-    /// A patch that tests for another value than the object has.
+    /// A patch whose `test` operation failed.
     #[error("{0}")]
     PatchTest(String),
-    /// A patch that stumbles over the object in a way that Kubernetes has no name for.
+    /// A patch failure that Kubernetes does not classify.
     #[error("{0}")]
     PatchFailed(String),
-    /// A patch that is larger than what is taken.
+    /// A patch that exceeds the size limit.
     #[error("{0}")]
     PatchTooLarge(String),
 }

@@ -12,23 +12,23 @@ use crate::go;
 use crate::names;
 use crate::path::Path;
 
-/// All that is wrong with an object, in the order in which it was found.
+/// An object's validation errors, in the order they were found.
 pub type ErrorList = Vec<Error>;
 
-/// What sort of mistake a field holds.
+/// The type of a validation error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorType {
-    /// The value refers to something that is not there.
+    /// The value refers to something that does not exist.
     NotFound,
     /// A value must be given.
     Required,
-    /// The value may stand only once.
+    /// The value must be unique.
     Duplicate,
     /// The value is malformed.
     Invalid,
-    /// The value is none of the possible ones.
+    /// The value is not one of the supported values.
     NotSupported,
-    /// The value would be fine, but not here and now.
+    /// The value is well-formed, but not allowed in this context.
     Forbidden,
     /// The value has too many characters or bytes.
     TooLong,
@@ -40,22 +40,22 @@ pub enum ErrorType {
     TooShort,
     /// The server could not check the field.
     Internal,
-    /// The value has another type than the field.
+    /// The value has the wrong type.
     TypeInvalid,
 }
 
-/// A mistake in one field.
+/// A validation error in one field.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Error {
-    /// What sort of mistake.
+    /// The error type.
     pub error_type: ErrorType,
     /// The path of the field.
     pub field: String,
-    /// The value at fault; `None` where none is shown.
+    /// The invalid value; `None` if it is omitted.
     pub bad_value: Option<Value>,
-    /// How the value is shown, if not as it is: Kubernetes sometimes shows types of its own, in the order of their fields.
+    /// Overrides how the value is printed. Kubernetes sometimes prints its own types, with fields in declaration order.
     pub shown: Option<String>,
-    /// More about it; may be empty.
+    /// Details; may be empty.
     pub detail: String,
 }
 
@@ -108,21 +108,21 @@ impl Error {
         Self { error_type, field: field.to_string(), bad_value, shown: None, detail: detail.into() }
     }
 
-    /// The same mistake with the value shown as `text`.
+    /// Prints the value as `text`.
     #[must_use]
     pub fn showing(mut self, text: impl Into<String>) -> Self {
         self.shown = Some(text.into());
         self
     }
 
-    /// The same mistake without its value, for values that are too large to be shown.
+    /// Omits the value, for values that are too large to print.
     #[must_use]
     pub fn without_value(mut self) -> Self {
         self.bad_value = None;
         self
     }
 
-    /// The message without the field, as it stands in a Status' causes.
+    /// The message without the field, as it appears in a Status' causes.
     pub fn body(&self) -> String {
         let words = self.error_type.words();
         let mut text = match (&self.shown, &self.bad_value) {
@@ -154,7 +154,7 @@ fn show(value: &Value) -> String {
     }
 }
 
-/// A list of errors as one text: alone as it is, several in brackets, equal ones once.
+/// Joins errors into one message. Duplicates are removed, and several errors are enclosed in brackets.
 pub fn aggregate(errors: &[impl fmt::Display]) -> String {
     let mut seen = HashSet::with_capacity(errors.len());
     let mut messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
@@ -179,12 +179,12 @@ pub fn invalid<T: Serialize + ?Sized>(field: &Path, value: &T, detail: impl Into
     Error::new(ErrorType::Invalid, field, value_of(value), detail)
 }
 
-/// The value has another type than the field.
+/// The value has the wrong type.
 pub fn type_invalid<T: Serialize + ?Sized>(field: &Path, value: &T, detail: impl Into<String>) -> Error {
     Error::new(ErrorType::TypeInvalid, field, value_of(value), detail)
 }
 
-/// The value is none of `supported`.
+/// The value is not one of `supported`.
 pub fn not_supported<T, S>(field: &Path, value: &T, supported: impl IntoIterator<Item = S>) -> Error
 where
     T: Serialize + ?Sized,
@@ -196,17 +196,17 @@ where
     Error::new(ErrorType::NotSupported, field, value_of(value), detail)
 }
 
-/// The value would be fine, but not here and now.
+/// The value is well-formed, but not allowed in this context.
 pub fn forbidden(field: &Path, detail: impl Into<String>) -> Error {
     Error::new(ErrorType::Forbidden, field, None, detail)
 }
 
-/// The value refers to something that is not there.
+/// The value refers to something that does not exist.
 pub fn not_found<T: Serialize + ?Sized>(field: &Path, value: &T) -> Error {
     Error::new(ErrorType::NotFound, field, value_of(value), "")
 }
 
-/// The value may stand only once.
+/// The value must be unique.
 pub fn duplicate<T: Serialize + ?Sized>(field: &Path, value: &T) -> Error {
     Error::new(ErrorType::Duplicate, field, value_of(value), "")
 }
@@ -231,7 +231,7 @@ pub fn internal(field: &Path, error: impl fmt::Display) -> Error {
     Error::new(ErrorType::Internal, field, None, error.to_string())
 }
 
-/// What is wrong with a path that has to begin with a domain, as `example.com/name` does.
+/// Validates a domain-prefixed path, such as `example.com/name`.
 pub fn domain_prefixed_path(field: &Path, text: &str) -> ErrorList {
     if text.is_empty() {
         return vec![required(field, "")];

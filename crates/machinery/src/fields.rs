@@ -5,7 +5,7 @@ use std::fmt;
 use crate::Error;
 use crate::go;
 
-/// Which objects are meant, by the values of some of their fields. All terms must hold.
+/// Selects objects by field values. All terms must match.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Selector {
     terms: Vec<Requirement>,
@@ -14,7 +14,7 @@ pub struct Selector {
 /// One term of a [`Selector`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Requirement {
-    /// The field, as `spec.nodeName`.
+    /// The field, such as `spec.nodeName`.
     pub field: String,
     /// Whether the field must be equal to the value, or must not.
     pub operator: Operator,
@@ -45,7 +45,7 @@ impl Selector {
         Self { terms: vec![term] }
     }
 
-    /// Reads a selector.
+    /// Parses a selector.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut parts = split_terms(text);
         parts.sort_unstable();
@@ -77,7 +77,7 @@ impl Selector {
             .map(|term| term.value.as_str())
     }
 
-    /// Whether an object with these fields matches; a field that is not among them is empty.
+    /// Whether an object with these fields matches. A missing field counts as empty.
     pub fn matches<N: AsRef<str>, V: AsRef<str>>(&self, fields: &[(N, V)]) -> bool {
         self.terms.iter().all(|term| {
             let found = fields.iter().find(|(name, _)| name.as_ref() == term.field);
@@ -98,7 +98,7 @@ impl fmt::Display for Selector {
     }
 }
 
-/// Writes a value so that [`Selector::parse`] reads it back.
+/// Escapes a value for [`Selector::parse`].
 pub fn escape(value: &str) -> String {
     value.replace('\\', "\\\\").replace(',', "\\,").replace('=', "\\=")
 }
@@ -154,7 +154,7 @@ fn split_term(term: &str) -> Option<(&str, Operator, &str)> {
     })
 }
 
-/// The words for a field that a kind cannot be selected by.
+/// The error message for a field that a kind does not support in selectors.
 pub fn unknown_field(field: &str, known: &[&str]) -> String {
     let known: Vec<String> = known.iter().map(|field| go::quote(field)).collect();
     format!("{} is not a known field selector: only {}", go::quote(field), known.join(", "))

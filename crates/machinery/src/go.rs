@@ -55,8 +55,8 @@ fn push_escaped(out: &mut String, c: char) {
     }
 }
 
-/// Whether Go calls a character beyond ASCII printable. Rust's own escaping knows the same table, except that it
-/// escapes combining marks at the start of a string, hence the letter before it.
+/// Whether Go considers a non-ASCII character printable. Rust's escaping uses the same table, but also escapes
+/// combining marks at the start of a string, hence the leading letter.
 fn is_print(c: char) -> bool {
     !c.is_whitespace() && ['a', c].iter().collect::<String>().escape_debug().count() == 2
 }
@@ -82,7 +82,7 @@ pub fn float(value: f64) -> String {
     format!("{mantissa}e{sign}{:02}", exponent.abs())
 }
 
-/// What Go calls a decoded value's type.
+/// Go's name for a decoded value's type.
 pub fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "<nil>",
@@ -100,7 +100,7 @@ pub fn json(value: &Value) -> String {
     marshal(value)
 }
 
-/// The same of whatever can be written as JSON, its fields in their order.
+/// Like [`json`], for any serializable value, with its fields in order.
 pub fn marshal(value: &impl Serialize) -> String {
     let plain = serde_json::to_string(value).unwrap_or_default();
     if !plain.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {

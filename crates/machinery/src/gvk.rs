@@ -47,12 +47,12 @@ pub struct GroupResource {
 // === impl GroupVersionKind ===
 
 impl GroupVersionKind {
-    /// Puts the three parts together.
+    /// Creates one from its parts.
     pub fn new(group: impl Into<String>, version: impl Into<String>, kind: impl Into<String>) -> Self {
         Self { group: group.into(), version: version.into(), kind: kind.into() }
     }
 
-    /// Takes `apiVersion` and `kind` as they stand in an object. The group of `v1` is the core group.
+    /// Parses an object's `apiVersion` and `kind`. `v1` belongs to the core group.
     pub fn from_api_version(api_version: &str, kind: impl Into<String>) -> Self {
         let (group, version) = split_api_version(api_version);
         Self::new(group, version, kind)
@@ -78,7 +78,7 @@ impl fmt::Display for GroupVersionKind {
 // === impl GroupKind ===
 
 impl GroupKind {
-    /// Puts the two parts together.
+    /// Creates one from its parts.
     pub fn new(group: impl Into<String>, kind: impl Into<String>) -> Self {
         Self { group: group.into(), kind: kind.into() }
     }
@@ -93,7 +93,7 @@ impl fmt::Display for GroupKind {
 // === impl GroupVersionResource ===
 
 impl GroupVersionResource {
-    /// Puts the three parts together.
+    /// Creates one from its parts.
     pub fn new(group: impl Into<String>, version: impl Into<String>, resource: impl Into<String>) -> Self {
         Self { group: group.into(), version: version.into(), resource: resource.into() }
     }
@@ -118,12 +118,12 @@ impl fmt::Display for GroupVersionResource {
 // === impl GroupResource ===
 
 impl GroupResource {
-    /// Puts the two parts together.
+    /// Creates one from its parts.
     pub fn new(group: impl Into<String>, resource: impl Into<String>) -> Self {
         Self { group: group.into(), resource: resource.into() }
     }
 
-    /// Whether neither group nor resource is known.
+    /// Whether both group and resource are empty.
     pub fn is_empty(&self) -> bool {
         self.group.is_empty() && self.resource.is_empty()
     }
@@ -144,7 +144,7 @@ pub fn api_version(group: &str, version: &str) -> String {
     if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") }
 }
 
-/// The path below which a version of a group is served.
+/// The path prefix of a group version.
 pub fn path(group: &str, version: &str) -> String {
     if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") }
 }

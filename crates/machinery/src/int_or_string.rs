@@ -8,25 +8,25 @@ use serde_json::Value;
 use crate::Error;
 use crate::go::quote;
 
-/// A number or a text.
+/// An integer or a string.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum IntOrString {
-    /// A number.
+    /// An integer.
     Int(i32),
-    /// A text.
+    /// A string.
     String(String),
 }
 
 // === impl IntOrString ===
 
 impl IntOrString {
-    /// Takes a text for a number if it is one.
+    /// Parses the text as an integer if possible.
     pub fn parse(text: &str) -> Self {
         text.parse().map_or_else(|_| Self::String(text.to_owned()), Self::Int)
     }
 
-    /// Reads a number or a text out of an object.
+    /// Converts a JSON number or string.
     pub fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::Number(number) => Some(Self::Int(i32::try_from(number.as_i64()?).ok()?)),
@@ -35,7 +35,7 @@ impl IntOrString {
         }
     }
 
-    /// The number, or the share of `total` that a percentage means. Any other text is an error.
+    /// Returns the integer, or the percentage of `total`. Any other string is an error.
     pub fn scaled(&self, total: i32, round_up: bool) -> Result<i32, Error> {
         let text = match self {
             Self::Int(number) => return Ok(*number),

@@ -10,9 +10,9 @@ use crate::{time, tree};
 
 /// The finalizer of a foreground deletion.
 pub const FOREGROUND: &str = "foregroundDeletion";
-/// The finalizer of a deletion that leaves dependents behind.
+/// The finalizer of a deletion that orphans dependents.
 pub const ORPHAN: &str = "orphan";
-/// The annotation of a Pod that stands for a static one on a node.
+/// The annotation of a mirror Pod, which represents a static Pod.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// One entry of `metadata.ownerReferences`.
@@ -109,7 +109,7 @@ pub fn finalizers(object: &Value) -> impl Iterator<Item = &str> {
     tree::list(object, &["metadata", "finalizers"]).iter().filter_map(Value::as_str)
 }
 
-/// Whether a finalizer holds the object.
+/// Whether the object has this finalizer.
 pub fn has_finalizer(object: &Value, finalizer: &str) -> bool {
     finalizers(object).any(|held| held == finalizer)
 }
@@ -136,12 +136,12 @@ pub fn creation_timestamp(object: &Value) -> Option<Timestamp> {
     timestamp(object, "creationTimestamp")
 }
 
-/// `metadata.deletionTimestamp`: when the object may go, set once its deletion is asked for.
+/// `metadata.deletionTimestamp`: when the object may be removed. Set once deletion is requested.
 pub fn deletion_timestamp(object: &Value) -> Option<Timestamp> {
     timestamp(object, "deletionTimestamp")
 }
 
-/// Whether the object's deletion is asked for.
+/// Whether the object's deletion has been requested.
 pub fn is_deleting(object: &Value) -> bool {
     tree::get(object, &["metadata", "deletionTimestamp"]).is_some_and(|at| !at.is_null())
 }
@@ -187,12 +187,12 @@ pub fn set_uid(object: &mut Value, uid: &str) {
     set_text(object, "uid", uid);
 }
 
-/// Sets `metadata.resourceVersion`; empty takes it out.
+/// Sets `metadata.resourceVersion`; an empty string removes it.
 pub fn set_resource_version(object: &mut Value, version: &str) {
     set_text(object, "resourceVersion", version);
 }
 
-/// Sets `metadata.resourceVersion` to the store's revision; 0 takes it out.
+/// Sets `metadata.resourceVersion` to the store's revision; 0 removes it.
 pub fn set_revision(object: &mut Value, revision: u64) {
     if revision == 0 {
         set_text(object, "resourceVersion", "");
@@ -201,7 +201,7 @@ pub fn set_revision(object: &mut Value, revision: u64) {
     }
 }
 
-/// Sets `metadata.generation`; 0 takes it out.
+/// Sets `metadata.generation`; 0 removes it.
 pub fn set_generation(object: &mut Value, generation: i64) {
     set_or_remove(object, "generation", (generation != 0).then(|| generation.into()));
 }
@@ -211,12 +211,12 @@ pub fn set_creation_timestamp(object: &mut Value, at: Timestamp) {
     set_text(object, "creationTimestamp", &time::format(at));
 }
 
-/// Sets `metadata.deletionTimestamp`, or takes it out.
+/// Sets or removes `metadata.deletionTimestamp`.
 pub fn set_deletion_timestamp(object: &mut Value, at: Option<Timestamp>) {
     set_or_remove(object, "deletionTimestamp", at.map(|at| time::format(at).into()));
 }
 
-/// Sets `metadata.deletionGracePeriodSeconds`, or takes it out.
+/// Sets or removes `metadata.deletionGracePeriodSeconds`.
 pub fn set_deletion_grace_period_seconds(object: &mut Value, seconds: Option<i64>) {
     set_or_remove(object, "deletionGracePeriodSeconds", seconds.map(Value::from));
 }
@@ -231,7 +231,7 @@ pub fn set_annotation(object: &mut Value, key: &str, value: &str) {
     tree::ensure_map(object, &["metadata", "annotations"]).insert(key.to_owned(), value.into());
 }
 
-/// Takes one annotation out.
+/// Removes an annotation.
 pub fn remove_annotation(object: &mut Value, key: &str) -> Option<Value> {
     let removed = tree::remove(object, &["metadata", "annotations", key]);
     if annotations(object).is_some_and(Map::is_empty) {
@@ -240,13 +240,13 @@ pub fn remove_annotation(object: &mut Value, key: &str) -> Option<Value> {
     removed
 }
 
-/// Sets `metadata.finalizers`; none takes the list out.
+/// Sets `metadata.finalizers`; an empty list removes the field.
 pub fn set_finalizers<'a>(object: &mut Value, finalizers: impl IntoIterator<Item = &'a str>) {
     let list: Vec<Value> = finalizers.into_iter().map(Value::from).collect();
     set_or_remove(object, "finalizers", (!list.is_empty()).then_some(Value::Array(list)));
 }
 
-/// Adds a finalizer unless it is there.
+/// Adds a finalizer if it is absent.
 pub fn add_finalizer(object: &mut Value, finalizer: &str) {
     if !has_finalizer(object, finalizer) {
         let entry = tree::ensure_map(object, &["metadata"]).entry("finalizers").or_insert_with(|| json!([]));
@@ -257,7 +257,7 @@ pub fn add_finalizer(object: &mut Value, finalizer: &str) {
     }
 }
 
-/// Takes a finalizer out; whether it was there.
+/// Removes a finalizer, and returns whether it was present.
 pub fn remove_finalizer(object: &mut Value, finalizer: &str) -> bool {
     let left: Vec<String> = finalizers(object).filter(|held| *held != finalizer).map(str::to_owned).collect();
     let held = left.len() != finalizers(object).count();
@@ -267,7 +267,7 @@ pub fn remove_finalizer(object: &mut Value, finalizer: &str) -> bool {
     held
 }
 
-/// Sets `metadata.managedFields`; none takes the list out.
+/// Sets `metadata.managedFields`; an empty list removes the field.
 pub fn set_managed_fields(object: &mut Value, entries: Vec<Value>) {
     set_or_remove(object, "managedFields", (!entries.is_empty()).then_some(Value::Array(entries)));
 }

@@ -4,7 +4,7 @@
 
 use rand::Rng;
 
-/// The letters of generated suffixes: no vowels and nothing that is easily mistaken, so that no words come out.
+/// The alphabet of generated suffixes. It has no vowels, so that no words form, and no easily confused characters.
 const SUFFIX_LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 const SUFFIX_LENGTH: usize = 5;
 const MAX_GENERATED_BASE: usize = 63 - SUFFIX_LENGTH;
@@ -127,7 +127,8 @@ fn prefix_errors(prefix: &str) -> Vec<String> {
     is_long_name(prefix).into_iter().map(|error| format!("prefix part {error}")).collect()
 }
 
-/// A DNS subdomain in the words of declared validation (`k8s-long-name`), which says bytes where others say characters.
+/// A DNS subdomain, with the messages of declarative validation (`k8s-long-name`), which say bytes instead of
+/// characters.
 pub fn is_long_name(value: &str) -> Vec<String> {
     let mut errors = is_dns1123_subdomain(value);
     if value.len() > SUBDOMAIN_MAX {
@@ -152,7 +153,7 @@ pub fn is_label_value(value: &str) -> Vec<String> {
     errors
 }
 
-/// An identifier of the language C.
+/// A C identifier.
 pub fn is_c_identifier(value: &str) -> Vec<String> {
     let start = |b: u8| b.is_ascii_alphabetic() || b == b'_';
     let bytes = value.as_bytes();
@@ -166,7 +167,7 @@ pub fn is_c_identifier(value: &str) -> Vec<String> {
     )]
 }
 
-/// The name of an environment variable, as the API server takes it today: printable ASCII without `=`.
+/// An environment variable name, by the API server's current rule: printable ASCII without `=`.
 pub fn is_env_var_name(value: &str) -> Vec<String> {
     let mut errors = Vec::new();
     if value.is_empty() {
@@ -195,7 +196,7 @@ pub fn is_config_map_key(value: &str) -> Vec<String> {
     errors
 }
 
-/// The number of a port.
+/// A port number.
 pub fn is_port_number(port: i64) -> Vec<String> {
     if (1..=65535).contains(&port) { Vec::new() } else { vec![range_error(1, 65535)] }
 }
@@ -243,12 +244,12 @@ pub fn is_http_header_name(value: &str) -> Vec<String> {
     )]
 }
 
-/// A user's id in a security context.
+/// A user ID in a security context.
 pub fn is_user_id(id: i64) -> Vec<String> {
     id_errors(id)
 }
 
-/// A group's id in a security context.
+/// A group ID in a security context.
 pub fn is_group_id(id: i64) -> Vec<String> {
     id_errors(id)
 }
@@ -258,7 +259,7 @@ fn id_errors(id: i64) -> Vec<String> {
     if (0..=max).contains(&id) { Vec::new() } else { vec![range_error(0, max)] }
 }
 
-/// A prefix of generated names as a name is checked: something is appended to it, so a dash at its end does not count.
+/// Prepares a `generateName` prefix for validation. A suffix will be appended, so a trailing dash is allowed.
 pub fn mask_trailing_dash(name: &str) -> String {
     match name.strip_suffix('-') {
         Some(rest) if !rest.is_empty() => format!("{rest}a"),
@@ -266,7 +267,7 @@ pub fn mask_trailing_dash(name: &str) -> String {
     }
 }
 
-/// A name that may stand as a segment of a URL's path; what every name must at least be.
+/// A valid URL path segment, which is the minimum requirement for every name.
 pub fn is_path_segment(name: &str) -> Vec<String> {
     match name {
         "." => return vec!["may not be '.'".to_owned()],
@@ -276,7 +277,7 @@ pub fn is_path_segment(name: &str) -> Vec<String> {
     ["/", "%"].iter().filter(|part| name.contains(**part)).map(|part| format!("may not contain '{part}'")).collect()
 }
 
-/// `base` with a random suffix, cut so that it stays within 63 characters.
+/// Appends a random suffix to `base`, truncating `base` to stay within 63 characters.
 pub fn generate(base: &str) -> String {
     let mut end = base.len().min(MAX_GENERATED_BASE);
     while !base.is_char_boundary(end) {
@@ -291,7 +292,7 @@ fn random_suffix(length: usize) -> String {
     (0..length).map(|_| char::from(SUFFIX_LETTERS[random.random_range(0..SUFFIX_LETTERS.len())])).collect()
 }
 
-/// `text` written in the suffix alphabet: what stands for a hash in names (`pod-template-hash`).
+/// Encodes `text` in the suffix alphabet, as used for hashes in names (`pod-template-hash`).
 pub fn safe_encode(text: &str) -> String {
     text.bytes().map(|b| char::from(SUFFIX_LETTERS[usize::from(b) % SUFFIX_LETTERS.len()])).collect()
 }
@@ -306,7 +307,7 @@ pub fn range_error(low: i64, high: i64) -> String {
     format!("must be between {low} and {high}, inclusive")
 }
 
-/// The words for a value that does not have the form that a regular expression gives.
+/// The error message for a value that does not match a regular expression.
 pub fn regex_error(words: &str, form: &str, examples: &[&str]) -> String {
     if examples.is_empty() {
         return format!("{words} (regex used for validation is '{form}')");
@@ -336,7 +337,7 @@ fn lower_alphanumeric(b: u8) -> bool {
     b.is_ascii_lowercase() || b.is_ascii_digit()
 }
 
-/// Not empty, `edge` at both ends and `inner` between.
+/// Whether the value is non-empty, with `edge` bytes at both ends and `inner` bytes between.
 fn bounded(value: &str, edge: impl Fn(u8) -> bool, inner: impl Fn(u8) -> bool) -> bool {
     let bytes = value.as_bytes();
     bytes.first().copied().is_some_and(&edge)

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// A path to a field of an object. Cheap to extend; what it was extended from stays usable.
+/// A path to an object's field. Extending it is cheap and leaves the original usable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Path(String);
 
@@ -12,12 +12,12 @@ impl Path {
         Self(name.to_owned())
     }
 
-    /// The path of no field at all, which upstream prints as `<nil>`.
+    /// The nil path, which upstream prints as `<nil>`.
     pub fn nil() -> Self {
         Self(String::new())
     }
 
-    /// Whether this is the path of no field.
+    /// Whether this is the nil path.
     pub fn is_nil(&self) -> bool {
         self.0.is_empty()
     }

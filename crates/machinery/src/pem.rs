@@ -4,20 +4,20 @@ use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 
-/// Go takes bits that are left over.
+/// Go accepts non-zero trailing bits.
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
-/// How many characters a line of the body has.
+/// The length of a body line.
 const LINE: usize = 64;
 
 /// A block of a PEM text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Block {
-    /// What it says it is, such as `CERTIFICATE`.
+    /// The label, such as `CERTIFICATE`.
     pub label: String,
-    /// Whether headers stand before the body (RFC 1421).
+    /// Whether headers precede the body (RFC 1421).
     pub has_headers: bool,
-    /// What it holds.
+    /// The decoded body.
     pub contents: Vec<u8>,
 }
 
@@ -29,7 +29,7 @@ pub fn blocks(text: &str) -> Vec<Block> {
         let Some(label) = line.strip_prefix("-----BEGIN ").and_then(|rest| rest.strip_suffix("-----")) else {
             continue;
         };
-        // One that does not end leaves what is in it to be read again.
+        // If the block is unterminated, its lines are scanned again.
         let mut rest = lines.clone();
         let mut body: Vec<&str> = Vec::new();
         let end = rest.find(|line| {

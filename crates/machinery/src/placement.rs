@@ -9,32 +9,32 @@ use crate::path::Path;
 
 /// The effect that keeps new pods off a node.
 pub const NO_SCHEDULE: &str = "NoSchedule";
-/// The effect that also makes pods go.
+/// The effect that also evicts running pods.
 pub const NO_EXECUTE: &str = "NoExecute";
-/// The effect that only counts against a node.
+/// The effect that only lowers a node's score.
 pub const PREFER_NO_SCHEDULE: &str = "PreferNoSchedule";
 
-/// A taint of a node; what is not set is empty.
+/// A node's taint. Unset fields are empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Taint<'a> {
     /// Its key.
     pub key: &'a str,
     /// Its value.
     pub value: &'a str,
-    /// What it does to pods.
+    /// Its effect.
     pub effect: &'a str,
 }
 
-/// A toleration of a pod; what is not set is empty.
+/// A pod's toleration. Unset fields are empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Toleration<'a> {
-    /// The key of the taints that it is about; empty: all.
+    /// The taint key to match; empty matches all.
     pub key: &'a str,
-    /// How the values are compared; empty: they must be equal.
+    /// How the values are compared; empty means `Equal`.
     pub operator: &'a str,
     /// What the taint's value is compared with.
     pub value: &'a str,
-    /// The effect of the taints that it is about; empty: all.
+    /// The taint effect to match; empty matches all.
     pub effect: &'a str,
 }
 
@@ -47,7 +47,7 @@ impl Taint<'_> {
 }
 
 impl Toleration<'_> {
-    /// Whether the taint is nothing to a pod that has this.
+    /// Whether this tolerates the taint.
     #[must_use]
     pub fn tolerates(&self, taint: Taint<'_>) -> bool {
         if (!self.effect.is_empty() && self.effect != taint.effect) || (!self.key.is_empty() && self.key != taint.key) {
@@ -71,11 +71,11 @@ pub struct Expression<'a> {
     pub key: &'a str,
     /// `In`, `NotIn`, `Exists`, `DoesNotExist`, `Gt` or `Lt`.
     pub operator: &'a str,
-    /// What the operator needs.
+    /// The operator's values.
     pub values: &'a [String],
 }
 
-/// A term of a node selector; all its parts must hold. One that is empty, or cannot be read, means no node.
+/// A node selector term, all of whose requirements must match. An empty or invalid term matches no node.
 #[derive(Debug, Clone)]
 pub struct NodeTerm {
     labels: Vec<Requirement>,
@@ -85,7 +85,7 @@ pub struct NodeTerm {
 }
 
 impl NodeTerm {
-    /// The term of these expressions over labels and over fields.
+    /// Builds a term from label and field expressions.
     #[must_use]
     pub fn new<'a>(
         expressions: impl IntoIterator<Item = Expression<'a>>,
@@ -118,13 +118,13 @@ impl NodeTerm {
             && self.names.iter().all(|(included, names)| names.contains(name) == *included)
     }
 
-    /// It means no node at all.
+    /// Whether it matches no node.
     #[must_use]
     pub fn matches_nothing(&self) -> bool {
         self.matches_nothing
     }
 
-    /// The only nodes that it can mean, if it names any.
+    /// The only nodes that can match, if the term names any.
     #[must_use]
     pub fn named(&self) -> Option<BTreeSet<String>> {
         let mut named = self.names.iter().filter(|(included, _)| *included).map(|(_, names)| names.clone());

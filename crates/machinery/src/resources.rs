@@ -9,14 +9,14 @@ use serde_json::{Map, Value};
 /// Amounts by name.
 pub type Resources = BTreeMap<String, Quantity>;
 
-/// Reads a map of quantities; what can't be read is left out (validation refuses it).
+/// Parses a map of quantities, skipping invalid ones (validation rejects them).
 #[must_use]
 pub fn read(map: &Value) -> Resources {
     let entries = map.as_object().into_iter().flatten();
     entries.filter_map(|(name, amount)| Some((name.clone(), parse(amount)?))).collect()
 }
 
-/// Reads one quantity.
+/// Parses one quantity.
 #[must_use]
 pub fn parse(amount: &Value) -> Option<Quantity> {
     match amount {
@@ -26,7 +26,7 @@ pub fn parse(amount: &Value) -> Option<Quantity> {
     }
 }
 
-/// A map of quantities as an object has it.
+/// Serializes a map of quantities.
 #[must_use]
 pub fn write(resources: &Resources) -> Value {
     Value::Object(
@@ -51,21 +51,21 @@ fn maximum(total: &mut Resources, other: &Resources) {
     }
 }
 
-/// What a Pod asks for (`requests` or `limits`): the sum of its containers, or what initialising takes, if that is more.
-/// Init containers that go on running count as both.
+/// A Pod's effective `requests` or `limits`: the sum over its containers, or the peak during initialization if that is
+/// larger. Sidecars count towards both.
 #[must_use]
 pub fn of_pod(spec: &Value, which: &str) -> Resources {
     total(spec, which, |container| read(&container["resources"][which]))
 }
 
-/// The same with the overhead of its runtime.
+/// The same, plus the runtime overhead.
 #[must_use]
 pub fn of_pod_with_overhead(spec: &Value, which: &str) -> Resources {
     with_overhead(of_pod(spec, which), spec, which)
 }
 
-/// What a Pod takes, with the overhead of its runtime: while its containers are resized, the more of what they have and what
-/// they are to have. Where a node cannot resize them they keep what they have.
+/// A Pod's resources, including the runtime overhead. During a resize, each container counts with the larger of its
+/// current and desired resources. If the resize is infeasible, the current ones count.
 #[must_use]
 pub fn taken_by_pod(pod: &Value, which: &str) -> Resources {
     let (spec, status) = (&pod["spec"], &pod["status"]);
@@ -88,7 +88,7 @@ pub fn taken_by_pod(pod: &Value, which: &str) -> Resources {
     with_overhead(taken, spec, which)
 }
 
-/// Adds up containers, each of which takes what `of` says.
+/// Sums over the containers, using `of` for each one's resources.
 fn total(spec: &Value, which: &str, of: impl Fn(&Value) -> Resources) -> Resources {
     let mut total = Resources::new();
     for container in items(&spec["containers"]) {
@@ -114,7 +114,7 @@ fn total(spec: &Value, which: &str, of: impl Fn(&Value) -> Resources) -> Resourc
 
 fn with_overhead(mut total: Resources, spec: &Value, which: &str) -> Resources {
     for (name, amount) in read(&spec["overhead"]) {
-        // An overhead makes no limit where there is none.
+        // Overhead does not create a limit where there is none.
         if which == "requests" || total.contains_key(&name) {
             let sum = total.get(&name).map_or_else(|| amount.clone(), |known| known.add(&amount));
             total.insert(name, sum);

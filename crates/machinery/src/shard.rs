@@ -16,13 +16,13 @@ use crate::meta;
 
 pub use selector::Selector;
 
-/// The annotation of a claim record that says which keys it is about, as a [`Range`].
+/// The annotation of a shard lease that holds its key range, as a [`Range`].
 pub const SELECTOR: &str = "trireme.dev/selector";
 
 /// One more than the greatest hash.
 const END: u128 = 1 << 64;
 
-/// The hash that shards are ranges of: FNV-1a of 64 bits, mixed, because short names alone leave most of its range empty.
+/// The shard hash: 64-bit FNV-1a with a final mix, since short names alone would leave most of its range unused.
 #[must_use]
 pub fn hash(key: &str) -> u64 {
     mix(fnv(key))
@@ -33,20 +33,20 @@ fn fnv(key: &str) -> u64 {
     key.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3))
 }
 
-/// Murmur3's last step: every bit of what comes in changes half of those that go out.
+/// Murmur3's finalizer: each input bit flips half of the output bits.
 fn mix(mut hash: u64) -> u64 {
     hash = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
     hash = (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
     hash ^ (hash >> 33)
 }
 
-/// What of an object is hashed. Empty for a cluster-scoped object without a uid, which is in no shard yet.
+/// An object's shard key. Empty for a cluster-scoped object without a UID, which is in no shard yet.
 #[must_use]
 pub fn place<'a>(resource: &GroupResource, object: &'a Value) -> &'a str {
     Identity::of(object).place(resource)
 }
 
-/// What tells an object from others; all that a shard is decided by.
+/// The fields that identify an object and determine its shard.
 #[derive(Debug, Clone, Copy)]
 pub struct Identity<'a> {
     /// Its namespace; empty for a cluster-scoped object.
@@ -58,7 +58,7 @@ pub struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    /// That of an object.
+    /// An object's identity.
     #[must_use]
     pub fn of(object: &'a Value) -> Self {
         Self { namespace: meta::namespace(object), name: meta::name(object), uid: meta::uid(object) }
@@ -74,8 +74,8 @@ impl<'a> Identity<'a> {
     }
 }
 
-/// A range of hashes: from the first on, up to but not with the end. Written as a selector of Kubernetes' form
-/// (KEP-5866) with a function of our own: `namespaceRange('0x0000000000000000', '0x10000000000000000')`.
+/// A half-open range of hashes. It is written in Kubernetes' selector syntax (KEP-5866) with a Trireme-specific
+/// function: `namespaceRange('0x0000000000000000', '0x10000000000000000')`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Range {
     first: u64,
@@ -88,7 +88,7 @@ impl Range {
     /// No key.
     pub const NOTHING: Self = Self { first: 0, end: 0 };
 
-    /// One of `shards` ranges of equal size. None where there is no such one.
+    /// One of `shards` ranges of equal size. Returns `None` if `shard` is out of range.
     #[must_use]
     pub fn of(shard: u32, shards: u32) -> Option<Self> {
         if shard >= shards {
@@ -98,13 +98,13 @@ impl Range {
         Some(Self { first: u64::try_from(at(shard)).ok()?, end: at(shard + 1) })
     }
 
-    /// Whether all keys are in it, those too that have no place.
+    /// Whether it covers all objects, including those without a shard key.
     #[must_use]
     fn is_everything(&self) -> bool {
         *self == Self::EVERYTHING
     }
 
-    /// Whether what [`place`] names is in it.
+    /// Whether it contains a shard key from [`place`].
     #[must_use]
     pub fn holds(&self, place: &str) -> bool {
         self.is_everything() || (!place.is_empty() && self.contains(hash(place)))

@@ -2,27 +2,27 @@
 
 use serde_json::{Map, Value};
 
-/// The value at `path`, if every step of it is there.
+/// The value at `path`, if it exists.
 pub fn get<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
     path.iter().try_fold(value, |value, step| value.get(step))
 }
 
-/// The value at `path` for change.
+/// A mutable reference to the value at `path`.
 pub fn get_mut<'a>(value: &'a mut Value, path: &[&str]) -> Option<&'a mut Value> {
     path.iter().try_fold(value, |value, step| value.get_mut(step))
 }
 
-/// The text at `path`; empty where there is none.
+/// The string at `path`; empty if there is none.
 pub fn text<'a>(value: &'a Value, path: &[&str]) -> &'a str {
     get(value, path).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The whole number at `path`.
+/// The integer at `path`.
 pub fn integer(value: &Value, path: &[&str]) -> Option<i64> {
     get(value, path).and_then(Value::as_i64)
 }
 
-/// The truth value at `path`.
+/// The boolean at `path`.
 pub fn boolean(value: &Value, path: &[&str]) -> Option<bool> {
     get(value, path).and_then(Value::as_bool)
 }
@@ -32,12 +32,12 @@ pub fn list<'a>(value: &'a Value, path: &[&str]) -> &'a [Value] {
     get(value, path).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
-/// The items of a list; of anything else none.
+/// The items of a list; empty for any other value.
 pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// The texts in the list at `path`; what is no text is passed over.
+/// The strings in the list at `path`, skipping other values.
 pub fn texts(value: &Value, path: &[&str]) -> Vec<String> {
     list(value, path).iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
@@ -47,7 +47,7 @@ pub fn map<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Map<String, Value>
     get(value, path).and_then(Value::as_object)
 }
 
-/// The map at `path`, made with all above it where it is missing (or is something else).
+/// The map at `path`. It and its parents are created if they are missing or not maps.
 pub fn ensure_map<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut Map<String, Value> {
     match path {
         [] => as_map(value),
@@ -65,7 +65,7 @@ fn as_map(value: &mut Value) -> &mut Map<String, Value> {
     }
 }
 
-/// Writes `new` at `path`, making the maps above it.
+/// Sets `path` to `new`, creating the parent maps.
 pub fn set(value: &mut Value, path: &[&str], new: impl Into<Value>) {
     match path.split_last() {
         None => *value = new.into(),
@@ -75,14 +75,14 @@ pub fn set(value: &mut Value, path: &[&str], new: impl Into<Value>) {
     }
 }
 
-/// Writes `new` at `path` unless something stands there already (a null counts as nothing).
+/// Sets `path` to `new` if it is missing or null.
 pub fn set_default(value: &mut Value, path: &[&str], new: impl Into<Value>) {
     if get(value, path).is_none_or(Value::is_null) {
         set(value, path, new);
     }
 }
 
-/// Adds an item to a list, which is made where there is none.
+/// Appends an item to a list, creating the list if needed.
 pub fn push(list: &mut Value, item: Value) {
     match list {
         Value::Array(items) => items.push(item),
@@ -90,7 +90,7 @@ pub fn push(list: &mut Value, item: Value) {
     }
 }
 
-/// Takes the value at `path` out.
+/// Removes and returns the value at `path`.
 pub fn remove(value: &mut Value, path: &[&str]) -> Option<Value> {
     let (last, above) = path.split_last()?;
     get_mut(value, above)?.as_object_mut()?.remove(*last)

@@ -17,12 +17,12 @@ use crate::{
 
 const AUTHORITY_LIFE: Duration = Duration::days(3650);
 const IDENTITY_LIFE: Duration = Duration::days(365);
-/// A certificate that ends sooner than this is issued anew.
+/// A certificate that expires sooner than this is reissued.
 const RENEW_BEFORE: Duration = Duration::days(30);
-/// How far back a certificate is valid, for clocks that lag.
+/// How far a certificate is backdated, to allow for clock skew.
 pub(crate) const CLOCK_SKEW: Duration = Duration::minutes(5);
 
-/// An authority that can sign.
+/// A CA with its signing key.
 pub struct Authority {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
@@ -35,10 +35,10 @@ impl std::fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// Loads `<name>.crt` and `<name>.key` of `dir`, or makes them.
+    /// Loads `<name>.crt` and `<name>.key` from `dir`, or generates them.
     ///
     /// # Errors
-    /// A file that cannot be read or written, or that holds no certificate or key.
+    /// A file cannot be read or written, or holds no certificate or key.
     pub fn open(dir: &Path, name: AuthorityName) -> Result<Self, Error> {
         let (crt, key_file) = paths(dir, name.file());
         let key = key(&key_file)?;
@@ -54,10 +54,10 @@ impl Authority {
         Ok(Self { certificate, issuer })
     }
 
-    /// Loads an authority that others made: its certificate, and the key that belongs to it.
+    /// Loads an existing CA's certificate and key.
     ///
     /// # Errors
-    /// A file that cannot be read, or that holds no certificate or not its key.
+    /// A file cannot be read or holds no certificate, or the key does not match.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, Error> {
         let read = |path: &Path| std::fs::read_to_string(path).map_err(|e| Error::file(path, e));
         let (pem, name) = (read(certificate)?, key.display().to_string());
@@ -76,17 +76,18 @@ impl Authority {
         self.issuer.key()
     }
 
-    /// The authority's certificate, PEM.
+    /// The CA's certificate, as PEM.
     #[must_use]
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// Makes sure that `dir` holds a good certificate of `identity`: kept if it is this authority's, lasts another
-    /// thirty days, is of the wanted subject and usage, and names every wanted address; otherwise issued anew. The key is made once.
+    /// Ensures that `dir` holds a valid certificate for `identity`. An existing one is retained if this CA signed it,
+    /// it lasts another thirty days, and it has the wanted subject, usage and addresses; otherwise it is reissued. The
+    /// key is generated only once.
     ///
     /// # Errors
-    /// A file that cannot be read or written, or a name that cannot be certified.
+    /// A file cannot be read or written, or a name cannot be certified.
     pub fn issue(&self, dir: &Path, identity: &Identity) -> Result<(), Error> {
         let (crt, key_file) = paths(dir, &identity.file);
         let had_key = key_file.exists();
@@ -108,7 +109,7 @@ fn paths(dir: &Path, stem: &str) -> (std::path::PathBuf, std::path::PathBuf) {
     (dir.join(format!("{stem}.crt")), dir.join(format!("{stem}.key")))
 }
 
-/// The ECDSA P-256 key of a file, made if there is none.
+/// Loads the ECDSA P-256 key in a file, generating it if it is missing.
 pub(crate) fn key(path: &Path) -> Result<KeyPair, Error> {
     let name = path.display().to_string();
     if let Some(pem) = files::read(path)? {
@@ -180,19 +181,19 @@ fn is_good(path: &Path, pem: &str, authority: &str, identity: &Identity) -> Resu
         && identity.addresses.iter().all(|a| named.contains(a)))
 }
 
-/// Whether the subject is the identity's: its name, its group, and nobody else's.
+/// Whether the subject has exactly the identity's name and group.
 fn is_of(subject: &X509Name<'_>, identity: &Identity) -> bool {
     let names = texts(subject.iter_common_name().collect());
     let groups = texts(subject.iter_organization().collect());
     names == Some(vec![identity.common_name.clone()]) && groups == Some(identity.organization.iter().cloned().collect())
 }
 
-/// What attributes of a subject say; `None` if one of them is written in a way that cannot be read.
+/// The string values of subject attributes; `None` if one cannot be decoded.
 pub(crate) fn texts(attributes: Vec<&AttributeTypeAndValue<'_>>) -> Option<Vec<String>> {
     attributes.into_iter().map(|attribute| attribute.as_str().ok().map(str::to_owned)).collect()
 }
 
-/// Whether the certificate may be used as wanted, and for no more.
+/// Whether the certificate has exactly the wanted usage.
 fn is_for(certificate: &X509Certificate<'_>, usage: Usage) -> bool {
     let Ok(Some(allowed)) = certificate.extended_key_usage() else { return false };
     let allowed = allowed.value;

@@ -10,18 +10,18 @@ pub enum Error {
     File {
         /// The file.
         path: PathBuf,
-        /// The system's reason.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// A certificate could not be made or signed.
+    /// A certificate could not be created or signed.
     #[error("certificate of {name}: {source}")]
     Certificate {
-        /// Whose certificate.
+        /// The certificate's name.
         name: String,
-        /// The library's reason.
+        /// The library's error.
         source: rcgen::Error,
     },
-    /// A certificate signing request that cannot be answered.
+    /// A certificate signing request cannot be signed.
     #[error("certificate signing request: {0}")]
     Request(String),
     /// A file holds no certificate that can be read.
@@ -29,7 +29,7 @@ pub enum Error {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the parser said.
+        /// The parser's error.
         reason: String,
     },
 }

@@ -32,7 +32,7 @@ pub(crate) fn write(path: &Path, content: &[u8], secrecy: Secrecy) -> Result<(),
         file.write_all(content)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
-        // A key that a power cut takes back would be made anew, and nothing opens what it sealed.
+        // A key lost in a power failure would be regenerated, and the data that it encrypted would be unreadable.
         path.parent().filter(|folder| !folder.as_os_str().is_empty()).map_or(Ok(()), |f| fs::File::open(f)?.sync_all())
     };
     write().map_err(|e| Error::file(path, e))

@@ -1,13 +1,13 @@
 //! The identities in a cluster, with Kubernetes' names.
 
-/// Which of the cluster's authorities signs an identity.
+/// The CA that signs an identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuthorityName {
     /// `ca.crt`: API server, components, nodes, users.
     Cluster,
     /// `store-ca.crt`: store members and their clients.
     Store,
-    /// `front-proxy-ca.crt`: the API server towards aggregated API servers.
+    /// `front-proxy-ca.crt`: the API server as a client of aggregated API servers.
     FrontProxy,
 }
 
@@ -15,7 +15,7 @@ impl AuthorityName {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Cluster, Self::Store, Self::FrontProxy];
 
-    /// The stem of the authority's file names.
+    /// The stem of the CA's file names.
     #[must_use]
     pub fn file(self) -> &'static str {
         match self {
@@ -37,20 +37,20 @@ impl AuthorityName {
 /// What a certificate may be used for (RFC 5280, extended key usage).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
-    /// To prove oneself to a server.
+    /// Client authentication.
     Client,
-    /// To prove oneself to clients.
+    /// Server authentication.
     Server,
-    /// Both: a store member speaks to its peers with the certificate it serves with.
+    /// Both: a store member uses its serving certificate to connect to its peers.
     Both,
 }
 
-/// A name to be certified.
+/// An identity to issue a certificate for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// Stem of the files `<file>.crt` and `<file>.key`.
     pub file: String,
-    /// Who signs.
+    /// The signing CA.
     pub authority: AuthorityName,
     /// The subject's CN: the user name of a client.
     pub common_name: String,
@@ -139,7 +139,7 @@ impl Identity {
         }
     }
 
-    /// A NATS server of the bus. The store's authority signs it, because only members and API servers get on it.
+    /// A NATS server of the bus. The store's CA signs it, because only store members and API servers connect to it.
     #[must_use]
     pub fn bus(addresses: &[String]) -> Self {
         let mut all = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
@@ -154,7 +154,7 @@ impl Identity {
         }
     }
 
-    /// The human who runs the store: backup, etcdctl.
+    /// The store's operator, for backups and etcdctl.
     #[must_use]
     pub fn operator() -> Self {
         Self::client("operator", AuthorityName::Store, "operator", Some("operators"))
@@ -260,7 +260,7 @@ impl Identity {
         }
     }
 
-    /// Any user of the cluster by certificate.
+    /// A cluster user who authenticates by certificate.
     #[must_use]
     pub fn user(name: &str, group: Option<&str>) -> Self {
         Self::client(&format!("user-{name}"), AuthorityName::Cluster, name, group)

@@ -8,7 +8,7 @@ use rustls_pki_types::pem::{PemObject as _, SectionKind};
 use yasna::Tag;
 use yasna::models::ObjectIdentifier;
 
-/// The algorithms of keys (RFC 3279, 2.3), and the curve of a key that names none.
+/// The key algorithms (RFC 3279, 2.3), and the default curve for a key that names none.
 const RSA: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
 const EC: &[u64] = &[1, 2, 840, 10045, 2, 1];
 const P256: &[u64] = &[1, 2, 840, 10045, 3, 1, 7];
@@ -75,7 +75,8 @@ mod tests {
     use super::*;
     use crate::{Authority, Identity};
 
-    /// `openssl genrsa -traditional` and `openssl ecparam -genkey`, and what `openssl pkcs8 -topk8` makes of them.
+    /// Keys from `openssl genrsa -traditional` and `openssl ecparam -genkey`, and their conversions by `openssl pkcs8
+    /// -topk8`.
     #[test]
     fn a_key_is_the_same_in_every_form() {
         for (name, old, new) in [

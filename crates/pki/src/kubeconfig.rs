@@ -9,7 +9,7 @@ use crate::{
     files::{self, Secrecy},
 };
 
-/// How the user of a kubeconfig proves who it is.
+/// The credentials of a kubeconfig's user.
 #[derive(Clone)]
 pub enum Credentials {
     /// A bearer token.
@@ -24,7 +24,7 @@ pub enum Credentials {
 }
 
 impl std::fmt::Debug for Credentials {
-    /// Which proof it is, and nothing of a token.
+    /// Shows the kind of credentials, but never a token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Token(_) => f.write_str("Token"),
@@ -35,18 +35,18 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// What a kubeconfig says.
+/// The contents of a kubeconfig.
 #[derive(Debug, Clone)]
 pub struct Kubeconfig {
     /// Name of cluster and context.
     pub cluster: String,
     /// `https://host:port` of the API server.
     pub server: String,
-    /// The authority's certificate, PEM; embedded.
+    /// The CA's certificate as PEM, which is embedded.
     pub authority: String,
     /// Name of the user.
     pub user: String,
-    /// The user's proof.
+    /// The user's credentials.
     pub credentials: Credentials,
 }
 

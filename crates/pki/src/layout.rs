@@ -24,7 +24,7 @@ pub struct Pair {
     pub key: PathBuf,
 }
 
-/// A directory of keys and certificates, and the authorities to issue more.
+/// A directory of keys and certificates, with the CAs to issue more.
 #[derive(Debug)]
 pub struct Pki {
     dir: PathBuf,
@@ -32,11 +32,11 @@ pub struct Pki {
 }
 
 impl Pki {
-    /// Opens `dir`, making what is missing: the authorities, the keys that sign service account tokens (ES256), the
-    /// key that seals Secrets, and the administrator's token.
+    /// Opens `dir`, and generates anything missing: the CAs, the service account signing keys (ES256), the encryption
+    /// key for Secrets, and the administrator's token.
     ///
     /// # Errors
-    /// A file that cannot be read or written, or that holds something else than it should.
+    /// A file cannot be read or written, or has invalid contents.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         fs::create_dir_all(dir).map_err(|e| Error::file(dir, e))?;
         fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).map_err(|e| Error::file(dir, e))?;
@@ -52,10 +52,10 @@ impl Pki {
         Ok(pki)
     }
 
-    /// The certificate and key of `identity`, issued if they are missing or no longer good.
+    /// The certificate and key of `identity`, issued if they are missing or no longer valid.
     ///
     /// # Errors
-    /// A file that cannot be read or written, or a name that cannot be certified.
+    /// A file cannot be read or written, or a name cannot be certified.
     pub fn issue(&self, identity: &Identity) -> Result<Pair, Error> {
         self.authority(identity.authority).issue(&self.dir, identity)?;
         Ok(Pair {
@@ -64,7 +64,7 @@ impl Pki {
         })
     }
 
-    /// One of the authorities.
+    /// One of the CAs.
     #[must_use]
     pub fn authority(&self, name: AuthorityName) -> &Authority {
         let [cluster, store, front_proxy] = &self.authorities;
@@ -75,13 +75,13 @@ impl Pki {
         }
     }
 
-    /// File of an authority's certificate.
+    /// The path of a CA's certificate.
     #[must_use]
     pub fn authority_file(&self, name: AuthorityName) -> PathBuf {
         self.dir.join(format!("{}.crt", name.file()))
     }
 
-    /// File of an authority's key.
+    /// The path of a CA's key.
     #[must_use]
     pub fn authority_key(&self, name: AuthorityName) -> PathBuf {
         self.dir.join(format!("{}.key", name.file()))
@@ -93,7 +93,7 @@ impl Pki {
         self.dir.join("sa.key")
     }
 
-    /// Its public half.
+    /// The matching public key.
     #[must_use]
     pub fn service_account_public_key(&self) -> PathBuf {
         self.dir.join("sa.pub")

@@ -16,47 +16,47 @@ use yasna::{DERWriter, Tag};
 use crate::authority::{CLOCK_SKEW, texts};
 use crate::{Authority, Error, Usage};
 
-/// A certificate that is good for less begins earlier without ending earlier.
+/// A certificate with a shorter lifetime is backdated without expiring earlier.
 const SHORT: Duration = Duration::from_secs(8 * 3600);
 
-/// A request whose sender has shown to have the key.
+/// A request whose signature has been verified.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// The subject's CN, empty if it has none; of several the last, as Go reads them.
+    /// The subject's CN, or empty. As in Go, the last one wins.
     pub common_name: String,
     /// The subject's O.
     pub organizations: Vec<String>,
-    /// Further names.
+    /// The subject alternative names.
     pub names: Vec<Name>,
-    /// As it was sent, DER.
+    /// The subject as sent, in DER.
     subject: Vec<u8>,
-    /// The same.
+    /// The public key as sent, in DER.
     key: Vec<u8>,
 }
 
-/// A name beside the subject.
+/// A subject alternative name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Name {
-    /// Of a host.
+    /// A DNS name.
     Dns(String),
     /// An IP address, as its bytes.
     Address(Vec<u8>),
-    /// For mail.
+    /// An email address.
     Email(String),
-    /// Of anything.
+    /// A URI.
     Uri(String),
 }
 
-/// What a certificate is to be good for.
+/// A certificate's usages and lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Terms {
-    /// To whom it proves something.
+    /// The extended key usage.
     pub usage: Usage,
-    /// Its key may sign.
+    /// The digital signature key usage.
     pub signs: bool,
-    /// Its key may be used to agree on another.
+    /// The key encipherment key usage.
     pub enciphers: bool,
-    /// How long; never longer than the authority.
+    /// The lifetime, limited by the CA's.
     pub lasts: Duration,
 }
 
@@ -65,10 +65,10 @@ fn wrong(why: impl Display) -> Error {
 }
 
 impl Request {
-    /// Reads a request (PEM) and checks that its sender has the key.
+    /// Parses a PEM request and verifies its signature.
     ///
     /// # Errors
-    /// It is none, its signature is not the key's, or its subject is written in a way that cannot be read.
+    /// The request is malformed, its signature does not match its key, or its subject cannot be decoded.
     pub fn parse(pem: &[u8]) -> Result<Self, Error> {
         let (_, block) = x509_parser::pem::parse_x509_pem(pem).map_err(wrong)?;
         if block.label != "CERTIFICATE REQUEST" {
@@ -93,7 +93,7 @@ impl Request {
 }
 
 impl Name {
-    /// Names of other sorts are not certified.
+    /// Other kinds of name are not certified.
     fn of(name: &GeneralName<'_>) -> Option<Self> {
         match name {
             GeneralName::IPAddress(bytes) => Some(Self::Address(bytes.to_vec())),
@@ -119,11 +119,11 @@ impl Name {
 }
 
 impl Authority {
-    /// The certificate (PEM) that answers a request. Of what was asked for it has the subject, the key and the names; the rest
-    /// is in `terms`.
+    /// Signs a request, and returns the certificate as PEM. The subject, key and names come from the request, and the
+    /// rest from `terms`.
     ///
     /// # Errors
-    /// The authority's certificate has ended, or its key is of a kind that cannot sign.
+    /// The CA's certificate has expired, or its key type cannot sign.
     pub fn sign(&self, request: &Request, terms: &Terms) -> Result<String, Error> {
         let (_, block) = x509_parser::pem::parse_x509_pem(self.certificate().as_bytes()).map_err(wrong)?;
         let own = block.parse_x509().map_err(wrong)?;
@@ -148,7 +148,7 @@ impl Authority {
     }
 }
 
-/// How the key signs (AlgorithmIdentifier, RFC 5280, 4.1.1.2).
+/// The key's signature algorithm (AlgorithmIdentifier, RFC 5280, 4.1.1.2).
 fn algorithm(key: &KeyPair) -> Result<Vec<u8>, Error> {
     let known: [(_, &[u64], bool); 4] = [
         (&rcgen::PKCS_ECDSA_P256_SHA256, &[1, 2, 840, 10045, 4, 3, 2], false),
@@ -170,7 +170,7 @@ fn algorithm(key: &KeyPair) -> Result<Vec<u8>, Error> {
     }))
 }
 
-/// All of a certificate but its signature (TBSCertificate, RFC 5280, 4.1).
+/// The certificate without its signature (TBSCertificate, RFC 5280, 4.1).
 fn content(
     request: &Request,
     terms: &Terms,
@@ -197,7 +197,7 @@ fn content(
     })
 }
 
-/// Which form a time has its year decides.
+/// The year determines a time's encoding.
 fn write_time(writer: DERWriter<'_>, time: OffsetDateTime) {
     if time.year() < 2050 {
         writer.write_utctime(&UTCTime::from_datetime(time));
@@ -216,8 +216,7 @@ fn extension(writer: DERWriter<'_>, id: u64, is_critical: bool, value: Vec<u8>) 
     });
 }
 
-/// Adds extensions: the last number of each one's identifier, whether who does not know it must refuse the certificate, and
-/// its value.
+/// Adds extensions, each with the last number of its OID, whether it is critical, and its value.
 fn extensions(
     request: &Request,
     terms: &Terms,
@@ -231,7 +230,7 @@ fn extensions(
             });
         })
     };
-    // The bits of a key's usage, as many as there are up to the last that is set.
+    // The key usage bits, up to the last one that is set.
     let bits = match (terms.signs, terms.enciphers) {
         (false, false) => None,
         (true, false) => Some((0x80, 1)),
@@ -250,7 +249,7 @@ fn extensions(
             Usage::Both => sequence(&[server, client]),
         },
     );
-    // It is no authority.
+    // Basic constraints: not a CA.
     add(19, true, sequence(&[]));
     let identifier = authority.extensions().iter().find_map(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier.0),
@@ -290,7 +289,7 @@ mod tests {
     use super::*;
     use crate::AuthorityName;
 
-    /// What `openssl req` made for `/O=team-a/O=team-b/CN=jane` with a further name of each sort.
+    /// Generated by `openssl req` for `/O=team-a/O=team-b/CN=jane`, with an alternative name of each kind.
     const REQUEST: &str = "-----BEGIN CERTIFICATE REQUEST-----
 MIIBTTCB9AIBADAxMQ8wDQYDVQQKDAZ0ZWFtLWExDzANBgNVBAoMBnRlYW0tYjEN
 MAsGA1UEAwwEamFuZTBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABM+JfQA3uiWv
@@ -353,7 +352,7 @@ GQ==
         };
         let century = terms(Duration::from_secs(100 * 365 * 24 * 3600));
         assert_eq!(end(&authority.sign(&request, &century).unwrap()), end(authority.certificate()));
-        // What is short is not shortened by the time that clocks may lag.
+        // A short lifetime is not reduced by the allowance for clock skew.
         let now = OffsetDateTime::now_utc().unix_timestamp();
         assert!(end(&authority.sign(&request, &terms(Duration::from_secs(600))).unwrap()) >= now + 600);
     }

@@ -25,19 +25,19 @@ use tokio_util::sync::CancellationToken;
 use crate::run::panic_message;
 use crate::tasks::Backoff;
 
-/// How long an actor may take to die of a panic.
+/// How long an actor may take to exit after a panic.
 const DYING: Duration = Duration::from_secs(1);
 
-/// Why a message was not answered.
+/// Why a message got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ActorError {
     /// The mailbox is full.
     #[error("mailbox is full")]
     Full,
-    /// The actor went down before it answered; it may have acted on the message.
+    /// The actor exited before responding; it may have acted on the message.
     #[error("actor was restarted while it had the message")]
     Restarted,
-    /// The actor is not up, and is being made again.
+    /// The actor is restarting.
     #[error("actor is being restarted")]
     Restarting,
     /// The actor was stopped, or stopped itself.
@@ -45,12 +45,12 @@ pub enum ActorError {
     Stopped,
 }
 
-/// Bounds of an actor.
+/// An actor's limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// How many messages may be unanswered.
+    /// The maximum number of outstanding messages.
     pub mailbox: usize,
-    /// The longest pause before a restart.
+    /// The maximum backoff before a restart.
     pub longest_pause: Duration,
 }
 
@@ -70,12 +70,12 @@ pub struct Address<A: Actor> {
 
 enum State<A: Actor> {
     Restarting,
-    /// The actor made as the nth.
+    /// The running actor and its generation.
     Up(u64, Addr<A>),
     Stopped,
 }
 
-/// Starts an actor that `factory` makes, now and after every panic.
+/// Starts an actor. `factory` creates it now and after every panic.
 pub fn spawn<A, F>(name: impl Into<String>, factory: F, limits: Limits) -> Address<A>
 where
     A: Actor<Context = actix::Context<A>>,
@@ -89,7 +89,7 @@ where
         tokio::task::spawn_local(supervise(name, factory, limits, sender, stopped));
     });
     let host = host();
-    // The hosts live as long as the process, so the job is always taken.
+    // The hosts live as long as the process, so sending cannot fail.
     let _ = host.send(job);
     Address { state, stop, room: Arc::new(Semaphore::new(limits.mailbox.clamp(1, Semaphore::MAX_PERMITS))), host }
 }
@@ -98,10 +98,10 @@ impl<A> Address<A>
 where
     A: Actor<Context = actix::Context<A>>,
 {
-    /// Sends a message and waits for its answer. Waits while the mailbox is full or the actor is being made again.
+    /// Sends a message and waits for the response. Waits while the mailbox is full or the actor is restarting.
     ///
     /// # Errors
-    /// [`ActorError::Restarted`] when the actor panicked with the message, [`ActorError::Stopped`] when there is none.
+    /// [`ActorError::Restarted`] if the actor panicked with the message, or [`ActorError::Stopped`] if it has stopped.
     pub async fn send<M>(&self, message: M) -> Result<M::Result, ActorError>
     where
         M: Message + Send + 'static,
@@ -118,10 +118,10 @@ where
         }
     }
 
-    /// Leaves a message whose answer is not waited for.
+    /// Enqueues a message without waiting for the response.
     ///
     /// # Errors
-    /// [`ActorError::Full`], [`ActorError::Restarting`] or [`ActorError::Stopped`] when it can't be left now.
+    /// [`ActorError::Full`], [`ActorError::Restarting`] or [`ActorError::Stopped`] if it cannot be enqueued now.
     pub fn try_send<M>(&self, message: M) -> Result<(), ActorError>
     where
         M: Message + Send + 'static,
@@ -135,7 +135,7 @@ where
             State::Restarting => return Err(ActorError::Restarting),
             State::Stopped => return Err(ActorError::Stopped),
         };
-        // It is in the mailbox from here on; waiting for the answer is only for the place.
+        // This enqueues the message. The response is awaited only to release the mailbox slot.
         let answer = addr.send(message);
         let job: Job = Box::new(move || {
             tokio::task::spawn_local(async move {
@@ -175,8 +175,9 @@ where
         }
     }
 
-    /// A message was lost by the actor made as the nth. A panicking handler drops its message a moment before the actor is
-    /// gone; a sender that knew then would send the next one to the dying actor. (One that lives has dropped an answer.)
+    /// Determines why the actor of generation `made` dropped a message. A panicking handler drops its message just
+    /// before the actor exits, so a sender notified immediately would send its next message to the dying actor. (If the
+    /// actor survives, it merely dropped a response.)
     async fn why_closed(&self, made: u64) -> ActorError {
         let mut state = self.state.clone();
         let gone = state.wait_for(|state| !matches!(state, State::Up(n, _) if *n == made));
@@ -188,7 +189,7 @@ where
     }
 }
 
-/// Keeps one actor up. Lives on a host's thread.
+/// Keeps one actor running. Runs on a host thread.
 async fn supervise<A, F>(
     name: String,
     factory: F,
@@ -207,11 +208,11 @@ async fn supervise<A, F>(
         let fall = match std::panic::catch_unwind(AssertUnwindSafe(&factory)) {
             Ok(actor) => {
                 let mut context = actix::Context::new();
-                // No bound: ours is before it.
+                // Unbounded, because `Address` enforces the limit.
                 context.set_mailbox_capacity(0);
                 let life = context.into_future(actor);
                 state.send_replace(State::Up(made, life.address()));
-                // In a task of its own: tokio catches its panics.
+                // Use a separate task, so that tokio catches its panics.
                 let mut life = tokio::task::spawn_local(life);
                 let end = tokio::select! {
                     end = &mut life => Some(end),
@@ -247,7 +248,7 @@ async fn supervise<A, F>(
 type Job = Box<dyn FnOnce() + Send>;
 type Host = mpsc::UnboundedSender<Job>;
 
-/// The threads that actors run on, taken in turn.
+/// Returns the next host thread for an actor, round-robin.
 fn host() -> &'static Host {
     static HOSTS: OnceLock<Vec<Host>> = OnceLock::new();
     static NEXT: AtomicUsize = AtomicUsize::new(0);

@@ -56,7 +56,7 @@ impl Default for CommonArgs {
 }
 
 impl CommonArgs {
-    /// What they say about telemetry.
+    /// The telemetry settings from these flags.
     #[must_use]
     pub fn telemetry(&self, service: &str, instance: &str) -> Settings {
         let level = match self.verbosity {
@@ -75,23 +75,23 @@ impl CommonArgs {
     }
 }
 
-/// As many threads as this process has cores.
+/// The default number of threads for this process's cores.
 fn threads() -> usize {
     threads_for(std::thread::available_parallelism().map_or(1, usize::from))
 }
 
-/// Two at least, so that one that is busy holds nobody up. Each takes memory while it has nothing to do, and most services of a
-/// large machine have little: who needs more of them than this says so.
+/// At least two, so that one busy thread blocks nothing. Idle threads use memory, and most services on a large machine
+/// have little work, so more must be requested explicitly.
 fn threads_for(cores: usize) -> usize {
     cores.clamp(2, 16)
 }
 
-/// Parses the process's flags, after those of the `--config` file if it holds flags (a file with a `kind` is the
-/// service's own business). Of a flag that is given twice the last one counts, as with Kubernetes' programs. A wrong flag ends the
-/// process the way clap does.
+/// Parses the process's flags, preceded by those in the `--config` file if it holds flags (a file with a `kind` is left
+/// to the service). As in Kubernetes' binaries, the last occurrence of a repeated flag wins. An invalid flag exits the
+/// process with clap's error.
 ///
 /// # Errors
-/// When the configuration file cannot be read or is no mapping of flags.
+/// The configuration file cannot be read or is not a mapping of flags.
 pub fn parse<A: Parser>() -> Result<A, Error> {
     let line: Vec<OsString> = std::env::args_os().collect();
     let mut command = A::command().args_override_self(true);
@@ -99,10 +99,10 @@ pub fn parse<A: Parser>() -> Result<A, Error> {
     A::from_arg_matches_mut(&mut matches).or_else(|error| error.format(&mut command).exit())
 }
 
-/// The command line with the flags of its `--config` file put in; those that the command line has itself are left out.
+/// Inserts the flags from the `--config` file into the command line, except those that it already has.
 ///
 /// # Errors
-/// When the file cannot be read or is no mapping of flags.
+/// The file cannot be read or is not a mapping of flags.
 pub fn with_config(line: Vec<OsString>) -> Result<Vec<OsString>, Error> {
     let Some(path) = config_path(&line) else { return Ok(line) };
     let text = std::fs::read_to_string(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
@@ -166,10 +166,10 @@ fn parse_ratio(text: &str) -> Result<f64, String> {
     ratio.ok_or_else(|| format!("{text:?} is no part of all: 0 to 1"))
 }
 
-/// Parses a duration the way upstream's flags write it: `40s`, `1m30s`, `500ms`, `1.5h`, `0`.
+/// Parses a duration in upstream's flag format: `40s`, `1m30s`, `500ms`, `1.5h`, `0`.
 ///
 /// # Errors
-/// When it is none, or negative.
+/// The duration is malformed or negative.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let bad = || format!("invalid duration {text:?}");
     if text == "0" {

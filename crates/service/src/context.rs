@@ -10,18 +10,18 @@ use crate::pages;
 use crate::tasks::{OnPanic, Tasks};
 use crate::{CommonArgs, Error};
 
-/// The surroundings of a running service. Clones share them.
+/// The shared handles of a running service. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Context {
     /// The service's name: apiserver, store, …
     pub name: &'static str,
     /// The shared flags.
     pub args: CommonArgs,
-    /// Cancelled when the process is to end; the service then returns from its main future.
+    /// Cancelled at shutdown; the service then returns from its main future.
     pub shutdown: CancellationToken,
     /// The service's health checks.
     pub health: Health,
-    /// Pages of its own.
+    /// The service's additional endpoints.
     pub pages: pages::Own,
     /// The service's background tasks.
     pub tasks: Tasks,
@@ -36,11 +36,11 @@ impl Context {
         Self { name, args, health, pages: pages::Own::default(), tasks, shutdown }
     }
 
-    /// Serves the pages of [`pages`] in the background, at `--health-bind-address` or else at `address`, over TLS when it is
-    /// given. An empty address or `0` serves none. Says where it listens.
+    /// Serves the endpoints of [`pages`] in the background, at `--health-bind-address` or else `address`, with TLS if
+    /// given. An empty address or `0` disables them. Returns the bound address.
     ///
     /// # Errors
-    /// When the address cannot be listened at.
+    /// The address cannot be bound.
     pub async fn serve_pages(&self, address: &str, tls: Option<pages::Tls>) -> Result<Option<SocketAddr>, Error> {
         let address = self.args.health_bind_address.as_deref().unwrap_or(address);
         if address.is_empty() || address == "0" {

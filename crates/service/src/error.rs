@@ -2,18 +2,18 @@
 
 use std::path::PathBuf;
 
-/// An error of the harness, with what is needed to mend it.
+/// A harness error, with the details needed to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file that is needed cannot be read.
+    /// A required file cannot be read.
     #[error("{path}: {source}", path = path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// A file does not hold what it should.
+    /// A file's contents are invalid.
     #[error("{path}: {reason}", path = path.display())]
     Content {
         /// The file; `<inline>` for data that came with a configuration.
@@ -21,24 +21,24 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// A certificate is not accepted.
+    /// A certificate was rejected.
     #[error("certificate: {0}")]
     Certificate(String),
-    /// The TLS library refuses the configuration.
+    /// The TLS library rejected the configuration.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
-    /// An address cannot be listened at.
+    /// An address cannot be bound.
     #[error("cannot listen at {address}: {source}")]
     Listen {
         /// The address.
         address: String,
-        /// Why not.
+        /// The I/O error.
         source: std::io::Error,
     },
     /// An address is malformed.
     #[error("address {address:?}: {reason}")]
     Address {
-        /// As it was given.
+        /// The address as given.
         address: String,
         /// What is wrong with it.
         reason: String,
@@ -46,7 +46,7 @@ pub enum Error {
     /// Telemetry cannot be set up.
     #[error(transparent)]
     Telemetry(#[from] trireme_telemetry::Error),
-    /// The runtime cannot be made.
+    /// The runtime cannot be created.
     #[error("runtime: {0}")]
     Runtime(std::io::Error),
 }

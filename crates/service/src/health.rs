@@ -12,18 +12,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::pages::Page;
 
-/// A check that has not answered by then has failed.
+/// The timeout of a check.
 const LIMIT: Duration = Duration::from_secs(5);
 
 type Answer = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 type Check = Arc<dyn Fn() -> Answer + Send + Sync>;
 
-/// Which pages a check counts on.
+/// The endpoints that include a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// `/livez`, `/readyz` and `/healthz`: when it fails, a restart may help.
+    /// `/livez`, `/readyz` and `/healthz`: a restart may fix a failure.
     Live,
-    /// `/readyz` only: when it fails, no requests should come.
+    /// `/readyz` only: the service should receive no requests while it fails.
     Ready,
 }
 
@@ -47,7 +47,7 @@ pub struct Flag {
 }
 
 impl Health {
-    /// The checks `ping`, which always passes, and `shutdown`, which fails (for `/readyz`) once the token is cancelled.
+    /// Starts with `ping`, which always passes, and `shutdown`, which fails `/readyz` once the token is cancelled.
     #[must_use]
     pub fn new(shutdown: CancellationToken) -> Self {
         let health = Self { checks: Arc::default() };
@@ -61,7 +61,7 @@ impl Health {
         health
     }
 
-    /// Adds a check, or puts it in the place of the one with its name.
+    /// Adds a check, replacing any with the same name.
     pub fn add<C, F>(&self, name: impl Into<String>, scope: Scope, check: C)
     where
         C: Fn() -> F + Send + Sync + 'static,
@@ -95,7 +95,7 @@ impl Health {
         self.page("readyz", None, "").await.is_some_and(|page| page.status == 200)
     }
 
-    /// The answer to `/livez`, `/readyz` or `/healthz` (`/livez/<check>` too), or none if `path` is no such page.
+    /// Serves `/livez`, `/readyz` or `/healthz`, including `/livez/<check>`. Returns `None` for other paths.
     pub async fn answer(&self, path: &str, query: &str) -> Option<Page> {
         let path = path.strip_prefix('/')?;
         let (page, check) = match path.split_once('/') {
@@ -134,7 +134,7 @@ impl Entry {
 async fn summary(page: &str, checks: &[Entry], query: &str) -> Page {
     let query: Vec<(String, String)> =
         url::form_urlencoded::parse(query.as_bytes()).map(|(k, v)| (k.into_owned(), v.into_owned())).collect();
-    // Each value is one name, as upstream has it.
+    // As upstream, each value is a single name.
     let excluded: BTreeSet<&str> = values(&query, "exclude").collect();
     let mut unmatched = excluded.clone();
     let mut lines = String::new();
@@ -149,7 +149,7 @@ async fn summary(page: &str, checks: &[Entry], query: &str) -> Page {
         match entry.run().await {
             Ok(()) => lines += &format!("[+]{name} ok\n"),
             Err(error) => {
-                // The page is public; the reason is on the check's own page and in the log.
+                // This endpoint is public, so the reason appears only on the check's own endpoint and in the log.
                 lines += &format!("[-]{name} failed: reason withheld\n");
                 failed.push(format!("{name}: {error}"));
             }
@@ -187,7 +187,7 @@ impl Flag {
         *self.state.write() = Err(why.into());
     }
 
-    /// What it says now.
+    /// Whether the check currently passes.
     #[must_use]
     pub fn get(&self) -> bool {
         self.state.read().is_ok()

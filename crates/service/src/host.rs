@@ -5,22 +5,22 @@ use std::path::Path;
 
 use crate::Error;
 
-/// Where the kernel says it.
+/// The kernel's hostname file.
 const NAME: &str = "/proc/sys/kernel/hostname";
 
-/// The machine's name, as it was set; never empty, because Leases and traces tell instances apart by it.
+/// The hostname, unmodified. It is never empty, because Leases and traces use it to identify instances.
 ///
 /// # Errors
-/// When it can't be read, or was not set.
+/// The hostname cannot be read or is not set.
 pub fn hostname() -> Result<String, Error> {
     named(Path::new(NAME))
 }
 
-/// The name of this machine's node: as given by `--hostname-override`, else the machine's own; in lower case either way, as
-/// every component of Kubernetes has it, so that all mean the same Node.
+/// The node name: `--hostname-override` if given, or else the hostname. It is lowercased, as in every Kubernetes
+/// component, so that all refer to the same Node.
 ///
 /// # Errors
-/// Those of [`hostname`], where none is given.
+/// Those of [`hostname`], if no name is given.
 pub fn node_name(given: Option<&str>) -> Result<String, Error> {
     let name = match given.map(str::trim).filter(|name| !name.is_empty()) {
         Some(name) => name.to_owned(),
@@ -32,7 +32,7 @@ pub fn node_name(given: Option<&str>) -> Result<String, Error> {
 fn named(path: &Path) -> Result<String, Error> {
     let name = std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_path_buf(), source })?;
     match name.trim() {
-        // What the kernel says before anybody gave it a name.
+        // The kernel's default when no hostname is set.
         "" | "(none)" => {
             Err(Error::Content { path: path.to_path_buf(), reason: "this machine has no name".to_owned() })
         }
@@ -40,8 +40,8 @@ fn named(path: &Path) -> Result<String, Error> {
     }
 }
 
-/// The address under which others reach a service: the one that a flag names, else where it listens, else where this
-/// machine's way out begins.
+/// The address to advertise: the one from a flag, or else the bound address, or else the default route's source
+/// address.
 #[must_use]
 pub fn reachable_address(named: Option<IpAddr>, bound: IpAddr) -> Option<IpAddr> {
     let named = named.filter(|address| !address.is_unspecified());
@@ -49,7 +49,7 @@ pub fn reachable_address(named: Option<IpAddr>, bound: IpAddr) -> Option<IpAddr>
     named.or_else(listens).or_else(|| way_out(bound))
 }
 
-/// Where the way to far addresses of the same family begins. Nothing is sent: connecting only chooses the way.
+/// The source address for remote destinations of the same family. Connecting only selects a route and sends nothing.
 fn way_out(family: IpAddr) -> Option<IpAddr> {
     let (here, far) = if family.is_ipv4() { ("0.0.0.0:0", "192.0.2.1:9") } else { ("[::]:0", "[2001:db8::1]:9") };
     let socket = UdpSocket::bind(here).ok()?;

@@ -7,31 +7,31 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// A kubeconfig. What it leaves out is empty.
+/// A kubeconfig. Omitted fields are empty.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct File {
-    /// The servers.
+    /// The clusters.
     pub clusters: Vec<NamedCluster>,
-    /// Who somebody may be.
+    /// The users.
     pub users: Vec<NamedUser>,
-    /// Who somebody is where.
+    /// The contexts.
     pub contexts: Vec<NamedContext>,
-    /// The name of the context that counts.
+    /// The name of the current context.
     pub current_context: String,
 }
 
-/// A server under its name.
+/// A named cluster.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct NamedCluster {
     /// The name.
     pub name: String,
-    /// The server.
+    /// The cluster.
     pub cluster: Cluster,
 }
 
-/// A user under a name.
+/// A named user.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct NamedUser {
@@ -41,7 +41,7 @@ pub struct NamedUser {
     pub user: User,
 }
 
-/// A context under its name.
+/// A named context.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct NamedContext {
@@ -51,78 +51,78 @@ pub struct NamedContext {
     pub context: Context,
 }
 
-/// Who somebody is where.
+/// A pairing of a cluster and a user.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Context {
-    /// The server's name.
+    /// The cluster's name.
     pub cluster: String,
     /// The user's name.
     pub user: String,
-    /// The namespace that is meant where none is named.
+    /// The default namespace.
     pub namespace: String,
 }
 
-/// Where a server is, and whom it is believed by.
+/// A server's address and how to verify it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Cluster {
     /// Its URL.
     pub server: String,
-    /// The file of those who sign its certificate.
+    /// The path of the CA bundle.
     pub certificate_authority: String,
-    /// The same in place.
+    /// The CA bundle, inline.
     pub certificate_authority_data: String,
-    /// Whether it is believed without a look at its certificate.
+    /// Whether to skip verification of the server's certificate.
     pub insecure_skip_tls_verify: bool,
-    /// The name in its certificate, if not that of its address.
+    /// The name to verify in the server's certificate, if it differs from the URL's host.
     pub tls_server_name: String,
-    /// The proxy that leads to it.
+    /// The URL of a proxy.
     pub proxy_url: String,
 }
 
-/// Who somebody is there.
+/// A user's credentials.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct User {
     /// The bearer token.
     pub token: String,
-    /// The file of the bearer token.
+    /// The path of the bearer token.
     #[serde(rename = "tokenFile")]
     pub token_file: String,
     /// The name for basic authentication.
     pub username: String,
-    /// The password for it.
+    /// The password for basic authentication.
     pub password: String,
-    /// The file of the certificate.
+    /// The path of the client certificate.
     pub client_certificate: String,
-    /// The same in place.
+    /// The client certificate, inline.
     pub client_certificate_data: String,
-    /// The file of the certificate's key.
+    /// The path of the client key.
     pub client_key: String,
-    /// The same in place.
+    /// The client key, inline.
     pub client_key_data: String,
-    /// The program that knows the credentials.
+    /// The exec credential plugin.
     pub exec: Option<Value>,
-    /// The plugin of kubectl's that knew them once.
+    /// The legacy auth provider plugin.
     pub auth_provider: Option<Value>,
-    /// Whom the user acts as.
+    /// The user to impersonate.
     #[serde(rename = "as")]
     pub impersonated: Option<Value>,
 }
 
 impl std::fmt::Debug for User {
-    /// Nothing of what proves who it is.
+    /// Omits the credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("User")
     }
 }
 
 impl File {
-    /// Reads one.
+    /// Parses a kubeconfig.
     ///
     /// # Errors
-    /// It is none.
+    /// The text is not a valid kubeconfig.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         let text = std::str::from_utf8(text).map_err(|error| error.to_string())?;
         // The parsers' own messages quote the input, which holds credentials.
@@ -138,7 +138,7 @@ impl File {
     }
 }
 
-/// What is null counts as left out, as Go reads it.
+/// Removes nulls, which Go treats as omitted.
 fn drop_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -150,10 +150,10 @@ fn drop_nulls(value: &mut Value) {
     }
 }
 
-/// What is given in place, in base64, or in a file; None if neither is.
+/// Loads inline base64 data or a file. Returns `None` if neither is given.
 ///
 /// # Errors
-/// It is no base64, or the file can't be read.
+/// The data is not base64, or the file cannot be read.
 pub fn either(data: &str, file: &str, base: &Path) -> Result<Option<Vec<u8>>, String> {
     if !data.is_empty() {
         return STANDARD.decode(data.trim()).map(Some).map_err(|error| error.to_string());

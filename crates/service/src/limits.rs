@@ -2,11 +2,11 @@
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Lets this process have as many open files as the machine allows it, and not only the thousand that a login shell gives:
-/// each client of a server is one.
+/// Raises the soft limit on open files to the hard limit. A login shell allows only about a thousand, and each client
+/// connection takes one.
 ///
 /// # Errors
-/// The kernel refuses.
+/// The system call fails.
 pub(crate) fn open_files() -> nix::Result<()> {
     let (now, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if now < most { setrlimit(Resource::RLIMIT_NOFILE, most, most) } else { Ok(()) }

@@ -1,12 +1,11 @@
-//! A bounded set of tasks that makes room for the newest.
+//! A bounded set of tasks that evicts the oldest.
 
 use std::collections::VecDeque;
 use std::future::Future;
 
 use tokio::task::AbortHandle;
 
-/// Runs a task for each client that comes. Where there are too many, the oldest ends: who means harm is slow, and keeps
-/// nobody else out by it.
+/// Runs one task per client. At the limit it aborts the oldest, so that slow, malicious clients cannot lock others out.
 #[derive(Debug)]
 pub(crate) struct Newest {
     running: VecDeque<AbortHandle>,
@@ -14,12 +13,12 @@ pub(crate) struct Newest {
 }
 
 impl Newest {
-    /// At most `limit` at a time.
+    /// Runs at most `limit` tasks at a time.
     pub(crate) fn new(limit: usize) -> Self {
         Self { running: VecDeque::new(), limit }
     }
 
-    /// Runs one more.
+    /// Spawns a task.
     pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         if self.running.len() >= self.limit {
             self.running.retain(|task| !task.is_finished());
@@ -45,7 +44,7 @@ mod tests {
         for number in 0..3 {
             let sender = sender.clone();
             newest.spawn(async move {
-                // Says so when it is dropped.
+                // Reports when it is dropped.
                 struct End(u32, tokio::sync::mpsc::UnboundedSender<u32>);
                 impl Drop for End {
                     fn drop(&mut self) {

@@ -28,18 +28,18 @@ use crate::newest::Newest;
 use crate::process;
 use crate::tls::CertificateDer;
 
-/// How many connections there are at a time; of more, the oldest ends.
+/// The maximum number of connections; beyond it, the oldest is closed.
 const CONNECTIONS: usize = 256;
-/// How many clients read metrics and spans at a time, which are large. Who asks for health needs no such slot.
+/// The maximum number of concurrent readers of metrics and spans, which are large. Health checks need no slot.
 const READERS: usize = 64;
-/// How long a client may take for its TLS handshake and the head of its request.
+/// The timeout for the TLS handshake and the request headers.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a client may take for its request and the whole answer.
+/// The timeout for the request and the whole response.
 const LIFE: Duration = Duration::from_secs(30);
-/// Where pages are that name objects.
+/// The prefix of the endpoints that expose object names.
 const DEBUG: &str = "/debug/";
 
-/// An answer of a page.
+/// An endpoint's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
     /// HTTP status.
@@ -51,12 +51,12 @@ pub struct Page {
 }
 
 impl Page {
-    /// A page of plain text.
+    /// A plain text response.
     pub fn text(status: u16, body: impl Into<String>) -> Self {
         Self { status, content_type: "text/plain; charset=utf-8", body: body.into() }
     }
 
-    /// A page for programs.
+    /// A JSON response.
     pub fn json(value: &impl Serialize) -> Self {
         match serde_json::to_string(value) {
             Ok(body) => Self { status: 200, content_type: "application/json", body },
@@ -67,7 +67,7 @@ impl Page {
 
 type Make = Arc<dyn Fn() -> Page + Send + Sync>;
 
-/// Pages of a service's own, below `/debug/`, for those who may read its metrics. Clones share them.
+/// A service's additional endpoints under `/debug/`, with the same access rules as its metrics. Clones share them.
 #[derive(Clone, Default)]
 pub struct Own {
     pages: Arc<RwLock<BTreeMap<&'static str, Make>>>,
@@ -80,7 +80,7 @@ impl std::fmt::Debug for Own {
 }
 
 impl Own {
-    /// Adds `/debug/<name>`, made anew each time it is read.
+    /// Adds `/debug/<name>`, which is rendered on every request.
     pub fn add(&self, name: &'static str, make: impl Fn() -> Page + Send + Sync + 'static) {
         self.pages.write().insert(name, Arc::new(make));
     }
@@ -91,18 +91,18 @@ impl Own {
     }
 }
 
-/// TLS of the pages.
+/// The TLS settings of the endpoints.
 #[derive(Clone, Debug)]
 pub struct Tls {
     /// The server's configuration.
     pub config: Arc<rustls::ServerConfig>,
-    /// Judges who may have which page. Without it health is for all, and metrics and spans for clients that showed a
-    /// certificate which the configuration accepts.
+    /// Authorizes requests. Without it, health is public, and metrics and spans require a client certificate that the
+    /// configuration accepts.
     pub guard: Option<Guard>,
 }
 
-/// The page at `path`, or none if it is none of: `/livez`, `/readyz`, `/healthz` (each with `/<check>`), `/metrics`,
-/// `/debug/spans` (`?trace=<id>`).
+/// Serves `/livez`, `/readyz`, `/healthz` (each with `/<check>`), `/metrics` and `/debug/spans` (`?trace=<id>`).
+/// Returns `None` for other paths.
 pub async fn answer(health: &Health, path: &str, query: &str) -> Option<Page> {
     match path {
         "/metrics" => Some(metrics()),
@@ -129,7 +129,7 @@ fn spans(query: &str) -> Page {
     Page::json(&Recent::global().spans(trace.as_deref()))
 }
 
-/// Serves the pages until `shutdown`, over TLS if it is given.
+/// Serves the endpoints until `shutdown`, with TLS if given.
 pub async fn serve(listener: TcpListener, tls: Option<Tls>, health: Health, own: Own, shutdown: CancellationToken) {
     let mut connections = Newest::new(CONNECTIONS);
     let readers = Arc::new(Semaphore::new(READERS));
@@ -141,7 +141,7 @@ pub async fn serve(listener: TcpListener, tls: Option<Tls>, health: Health, own:
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of files, most likely: the next accept fails the same way until some are closed.
+                // Most likely out of file descriptors, so accepts will keep failing until some are closed.
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -159,17 +159,17 @@ pub async fn serve(listener: TcpListener, tls: Option<Tls>, health: Health, own:
     }
 }
 
-/// What one connection is answered with.
+/// The state for serving one connection.
 #[derive(Clone)]
 struct Visit {
     health: Health,
     own: Own,
-    /// Whether the client may see what is private.
+    /// Whether the client may read the private endpoints.
     known: bool,
-    /// Who judges him, and the certificates that he showed.
+    /// The guard and the client's certificate chain.
     judge: Option<(Guard, Arc<[CertificateDer<'static>]>)>,
     readers: Arc<Semaphore>,
-    /// Its place among the readers of large pages, until the connection ends.
+    /// The connection's reader slot for large responses, held until it closes.
     slot: Arc<OnceLock<OwnedSemaphorePermit>>,
 }
 
@@ -193,12 +193,13 @@ async fn connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, mut v
     }
 }
 
-/// Without TLS nobody can say who he is: metrics and spans, which name objects, are for callers on this machine only.
+/// Without TLS clients cannot authenticate, so metrics and spans, which expose object names, are served only to this
+/// host.
 fn of_this_machine(peer: IpAddr, local: IpAddr) -> bool {
     peer.is_loopback() || peer == local
 }
 
-/// Answers one request. The connection is not kept for others: what its client may take is counted from its beginning.
+/// Serves one request. There is no keep-alive, because the timeout runs from the start of the connection.
 async fn http<I>(stream: I, visit: Visit) -> Result<(), String>
 where
     I: AsyncRead + AsyncWrite + Unpin,
@@ -245,7 +246,7 @@ async fn respond(request: &Request<hyper::body::Incoming>, visit: &Visit) -> Res
 }
 
 impl Visit {
-    /// What the judge has against the request.
+    /// Returns the guard's error response if it denies the request.
     async fn refusal(&self, request: &Request<hyper::body::Incoming>) -> Option<Page> {
         let (guard, chain) = self.judge.as_ref()?;
         guard.refusal(chain, request.method(), request.uri().path(), request.headers()).await
@@ -284,7 +285,7 @@ mod tests {
         assert!(!is("10.244.0.7", "10.200.1.1") && !is("192.0.2.1", "0.0.0.0"));
     }
 
-    /// A client that asks, whose connection holds 64 bytes of the answer until it reads.
+    /// Sends a request over a connection that buffers 64 bytes of the response until the client reads.
     async fn ask(path: &str, readers: &Arc<Semaphore>) -> DuplexStream {
         let (mut client, server) = tokio::io::duplex(64);
         tokio::spawn(http(server, visit(readers)));
@@ -304,14 +305,14 @@ mod tests {
         let mut asleep = Vec::new();
         for _ in 0..2 {
             let mut client = ask("/metrics", &readers).await;
-            // It begins to read, so that the answer has begun.
+            // Read one byte, to be sure that the response has started.
             client.read_u8().await.unwrap();
             asleep.push(client);
         }
         assert!(read(ask("/metrics", &readers).await).await.starts_with("HTTP/1.1 503 "));
         assert!(read(ask("/livez", &readers).await).await.ends_with("\r\n\r\nok"));
         drop(asleep);
-        // Their places are free when their connections have ended.
+        // Their slots are released when their connections close.
         assert!(tokio::time::timeout(TIMEOUT, readers.acquire_many(2)).await.is_ok());
     }
 
@@ -321,7 +322,7 @@ mod tests {
         let (mut client, server) = tokio::io::duplex(64);
         let served = tokio::spawn(http(server, visit(&readers)));
         client.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-        // It reads, but a byte at a time and with all the time there is.
+        // The client reads very slowly, one byte at a time.
         let reading = async {
             while client.read_u8().await.is_ok() {
                 tokio::time::sleep(TIMEOUT / 2).await;

@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 use std::sync::OnceLock;
 
-/// Clock ticks a second in /proc; 100 on every Linux that userspace sees.
+/// Clock ticks per second in /proc; userspace sees 100 on every Linux.
 const TICKS: f64 = 100.0;
 
-/// The metrics as lines of a Prometheus page. What the kernel does not tell is left out.
+/// Renders the metrics in Prometheus' text format, omitting any that the kernel does not report.
 pub(crate) fn metrics() -> String {
     let mut page = String::new();
     let mut gauge = |name: &str, kind: &str, value: f64| {

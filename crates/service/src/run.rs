@@ -20,7 +20,7 @@ where
     Harness::new(name, args).run(service)
 }
 
-/// The process around a service.
+/// The process harness of a service.
 #[derive(Debug)]
 pub struct Harness {
     name: &'static str,
@@ -29,24 +29,25 @@ pub struct Harness {
 }
 
 impl Harness {
-    /// For the service of this name.
+    /// Creates a harness for the named service.
     #[must_use]
     pub fn new(name: &'static str, args: CommonArgs) -> Self {
         Self { name, instance: None, args }
     }
 
-    /// Names this instance in traces (a node's name, say); by default the host's name and the process id do.
+    /// Sets the instance name for traces, such as a node name. Defaults to the hostname and process ID.
     #[must_use]
     pub fn instance(mut self, instance: impl Into<String>) -> Self {
         self.instance = Some(instance.into());
         self
     }
 
-    /// Runs `service` until it returns, with a runtime of `--worker-threads` beside it. No thread may have been started before.
+    /// Runs `service` to completion, alongside a runtime with `--worker-threads` threads. Must be called before any
+    /// thread is started.
     ///
-    /// SIGTERM and SIGINT cancel [`Context::shutdown`]; the service then has `--shutdown-timeout` to return and its tasks
-    /// the rest of it to end. A second signal ends the process at once. The exit code is 1 when the service failed, or a
-    /// task that it can't live without did.
+    /// SIGTERM and SIGINT cancel [`Context::shutdown`]. The service then has `--shutdown-timeout` to return, and its
+    /// tasks get the remainder. A second signal exits immediately. The exit code is 1 if the service or an essential
+    /// task failed.
     pub fn run<F, Fut>(self, service: F) -> ExitCode
     where
         F: FnOnce(Context) -> Fut + Send,
@@ -62,7 +63,7 @@ impl Harness {
         F: FnOnce(Context) -> Fut,
         Fut: Future<Output = anyhow::Result<()>>,
     {
-        // A second installation finds the first one's provider, which is the same.
+        // This fails only if the same provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(self.args.worker_threads.max(1))
@@ -71,7 +72,7 @@ impl Harness {
             .enable_all()
             .build();
         let runtime: &'static tokio::runtime::Runtime = match runtime {
-            // Left to the process's end: dropping it would wait for blocking calls that nobody needs any more.
+            // Leak the runtime, since dropping it would wait for blocking calls that are no longer needed.
             Ok(runtime) => Box::leak(Box::new(runtime)),
             Err(error) => return complain(self.name, &Error::Runtime(error).into()),
         };
@@ -109,7 +110,7 @@ impl Harness {
     }
 }
 
-/// Runs the service to its end and its tasks after it.
+/// Runs the service to completion, and then waits for its tasks.
 async fn supervise(
     context: &Context,
     now: &CancellationToken,
@@ -149,7 +150,7 @@ async fn supervise(
     code
 }
 
-/// The first signal asks for an orderly end; the token returned is cancelled by the second.
+/// The first signal starts a graceful shutdown. The second cancels the returned token.
 fn watch_signals(context: &Context) -> std::io::Result<CancellationToken> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -168,7 +169,7 @@ fn watch_signals(context: &Context) -> std::io::Result<CancellationToken> {
     Ok(now)
 }
 
-/// Panics are caught where actors and tasks are supervised; this only makes their message a log line.
+/// Logs panic messages. The panics themselves are caught by the supervisors of actors and tasks.
 fn log_panics() {
     std::panic::set_hook(Box::new(|info| {
         let thread = std::thread::current().name().unwrap_or("?").to_owned();
@@ -178,7 +179,7 @@ fn log_panics() {
     }));
 }
 
-/// The text that a panic was raised with.
+/// Extracts a panic's message.
 pub(crate) fn panic_message(payload: &(dyn std::any::Any + Send)) -> String {
     if let Some(text) = payload.downcast_ref::<&str>() {
         (*text).to_owned()
@@ -189,7 +190,7 @@ pub(crate) fn panic_message(payload: &(dyn std::any::Any + Send)) -> String {
     }
 }
 
-/// Says on standard error, in one line, why the process can't start: for `main`, before there are logs.
+/// Prints a one-line startup error to stderr. For `main`, before logging is set up.
 #[allow(clippy::print_stderr, reason = "telemetry is not set up yet, so this is the only way to be heard")]
 pub fn complain(name: &str, error: &anyhow::Error) -> ExitCode {
     eprintln!("{name}: {error:#}");

@@ -13,7 +13,7 @@ use crate::access::{DelegationArgs, Guard};
 use crate::tls::{self, Authorities, ClientAuth, Identity};
 use crate::{Context, Error, pages};
 
-/// The server of the pages speaks no other.
+/// The endpoints' server supports only HTTP/1.1.
 const ALPN: &[&str] = &["http/1.1"];
 
 /// Where the pages are and who may see them: upstream's flags.
@@ -47,7 +47,7 @@ impl ServingArgs {
             _ => return Ok(None),
         };
         let clients = match &self.client_ca_file {
-            // The guard looks at it, and answers.
+            // The guard verifies the certificate and responds.
             _ if guard.is_some() => ClientAuth::Request,
             Some(file) => ClientAuth::Optional(Authorities::from_file(file)?),
             None => ClientAuth::None,
@@ -72,11 +72,11 @@ impl ServingArgs {
 }
 
 impl Context {
-    /// Serves the pages in the background as the flags say, at this port (0: nowhere), unless `--health-bind-address` says
-    /// where. `guard` judges callers where the flags ask for one. Says where it listens.
+    /// Serves the endpoints in the background on this port (0 disables them), unless `--health-bind-address` overrides
+    /// it. `guard` authorizes callers if the flags enable delegation. Returns the bound address.
     ///
     /// # Errors
-    /// When the flags contradict each other, a file can't be used, or the address can't be listened at.
+    /// The flags conflict, a file is unusable, or the address cannot be bound.
     pub async fn serve_secure_pages(
         &self,
         args: &ServingArgs,

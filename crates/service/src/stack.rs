@@ -5,13 +5,14 @@
 
 use std::{io, panic, thread};
 
-/// Room for the calls of a thread, in bytes. Only what is used takes memory.
+/// The stack size in bytes. Only the pages in use take memory.
 pub(crate) const SIZE: usize = 128 << 20;
 
-/// Runs `main` with a stack of [`SIZE`], which all threads get from now on. To be called before any other thread is started.
+/// Runs `main` with a stack of [`SIZE`], and makes that the default for new threads. Must be called before any other
+/// thread is started.
 ///
 /// # Errors
-/// No thread can be started.
+/// The thread cannot be started.
 pub(crate) fn with_room<T: Send>(name: &str, main: impl FnOnce() -> T + Send) -> io::Result<T> {
     make_default();
     thread::scope(|scope| {
@@ -20,7 +21,7 @@ pub(crate) fn with_room<T: Send>(name: &str, main: impl FnOnce() -> T + Send) ->
     })
 }
 
-/// actix-server starts its workers with the default size, and the environment is the only way to say what that is.
+/// actix-server starts its workers with the default stack size, which can only be set through the environment.
 #[allow(unsafe_code, reason = "setenv(3)")]
 fn make_default() {
     if std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1) {

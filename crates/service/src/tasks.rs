@@ -17,12 +17,12 @@ use tokio_util::task::TaskTracker;
 
 use crate::run::panic_message;
 
-/// What follows when a task panics.
+/// A task's panic policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnPanic {
-    /// It is logged; the service goes on without the task.
+    /// Log the panic, and continue without the task.
     Log,
-    /// The service can't go on: it is shut down in order and fails.
+    /// Shut the service down gracefully, with a failure.
     Shutdown,
 }
 
@@ -42,19 +42,19 @@ struct Running {
 }
 
 impl Tasks {
-    /// No tasks yet; they are asked to end through `shutdown`.
+    /// Creates an empty set, whose tasks are stopped through `shutdown`.
     #[must_use]
     pub fn new(shutdown: CancellationToken) -> Self {
         Self { tracker: TaskTracker::new(), shutdown, running: Arc::default() }
     }
 
-    /// Cancelled when the tasks are to end.
+    /// Cancelled when the tasks should exit.
     #[must_use]
     pub fn shutdown(&self) -> &CancellationToken {
         &self.shutdown
     }
 
-    /// Runs `task` on the runtime. It is to return soon after [`Tasks::shutdown`] is cancelled.
+    /// Runs `task` on the runtime. It should return soon after [`Tasks::shutdown`] is cancelled.
     pub fn spawn<F>(&self, name: impl Into<Cow<'static, str>>, on_panic: OnPanic, task: F) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
@@ -71,8 +71,7 @@ impl Tasks {
         self.tracker.spawn(task).abort_handle()
     }
 
-    /// Runs `task` until it returns or the shutdown begins, whichever is first: for tasks that may be dropped at any
-    /// point where they wait.
+    /// Runs `task` until it returns or shutdown begins. The task must be cancel safe.
     pub fn spawn_until_shutdown<F>(&self, name: impl Into<Cow<'static, str>>, on_panic: OnPanic, task: F) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
@@ -86,8 +85,8 @@ impl Tasks {
         })
     }
 
-    /// Runs what `make` makes, and makes it again after a panic (at once, then after ever longer pauses up to five
-    /// seconds), until it returns or the shutdown begins.
+    /// Runs the future that `make` creates until it returns or shutdown begins. After a panic it is restarted,
+    /// immediately at first and then with a backoff of up to five seconds.
     pub fn supervise<M, F>(&self, name: impl Into<Cow<'static, str>>, mut make: M) -> AbortHandle
     where
         M: FnMut() -> F + Send + 'static,
@@ -107,7 +106,7 @@ impl Tasks {
         })
     }
 
-    /// Waits until all tasks have ended, for at most `limit`; the names of those that have not.
+    /// Waits up to `limit` for all tasks to exit. Returns the names of those still running.
     pub async fn finish(&self, limit: Duration) -> Vec<String> {
         self.tracker.close();
         if tokio::time::timeout(limit, self.tracker.wait()).await.is_ok() {
@@ -116,7 +115,7 @@ impl Tasks {
         self.running.names.lock().values().map(|name| name.to_string()).collect()
     }
 
-    /// Why the service can't go on, if a task that it needs panicked.
+    /// The failure message, if an essential task panicked.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         self.running.failure.lock().clone()
@@ -132,7 +131,7 @@ impl Tasks {
     }
 }
 
-/// A task in the list of those that run, for as long as it lives.
+/// Keeps a task in the list of running tasks until dropped.
 struct Entry {
     running: Arc<Running>,
     id: u64,
@@ -152,7 +151,7 @@ impl Drop for Entry {
     }
 }
 
-/// Pauses between restarts: none, then doubling from 10 ms, from the start again after a minute without a fall.
+/// Restart backoff: no delay at first, then doubling from 10 ms. It resets after a minute without a failure.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     limit: Duration,
@@ -164,7 +163,7 @@ impl Backoff {
         Self { limit, falls: 0 }
     }
 
-    /// The pause after something that stood for `stood`.
+    /// The delay after a run that lasted `stood`.
     pub(crate) fn after(&mut self, stood: Duration) -> Duration {
         if stood >= Duration::from_secs(60) {
             self.falls = 0;

@@ -1,6 +1,6 @@
 //! Span attribute names: OpenTelemetry's conventions where they exist, and similar ones otherwise.
 
-/// The user who asks.
+/// The requesting user.
 pub const USER: &str = "enduser.id";
 /// The namespace that a span is about.
 pub const NAMESPACE: &str = "k8s.namespace.name";
@@ -8,7 +8,7 @@ pub const NAMESPACE: &str = "k8s.namespace.name";
 pub const OBJECT: &str = "k8s.object.name";
 /// The resource with its group, as `deployments.apps`.
 pub const RESOURCE: &str = "k8s.resource";
-/// The revision that was written, or that is told about.
+/// The revision that was written or reported.
 pub const REVISION: &str = "k8s.revision";
 /// The node.
 pub const NODE: &str = "k8s.node.name";
@@ -19,20 +19,20 @@ pub const CONTAINER: &str = "k8s.container.name";
 /// The image.
 pub const IMAGE: &str = "container.image.name";
 
-/// How the API server knew whose child a request is, where the client did not say: `inferred`.
+/// How the API server determined a request's parent if the client sent none: `inferred`.
 pub const CAUSE: &str = "cause";
 
 /// The method of an HTTP request.
 pub const HTTP_METHOD: &str = "http.request.method";
-/// Its path with the variable parts named.
+/// Its route template.
 pub const HTTP_ROUTE: &str = "http.route";
-/// The code of its answer.
+/// Its response code.
 pub const HTTP_STATUS: &str = "http.response.status_code";
 /// Its path.
 pub const URL_PATH: &str = "url.path";
-/// What the client calls itself.
+/// The client's user agent.
 pub const USER_AGENT: &str = "user_agent.original";
-/// Where the client is.
+/// The client's address.
 pub const CLIENT: &str = "client.address";
 
 /// The system of a remote call: `grpc`.
@@ -41,8 +41,8 @@ pub const RPC_SYSTEM: &str = "rpc.system";
 pub const RPC_SERVICE: &str = "rpc.service";
 /// Its method.
 pub const RPC_METHOD: &str = "rpc.method";
-/// The code of its answer, as a number.
+/// Its numeric status code.
 pub const RPC_STATUS: &str = "rpc.grpc.status_code";
 
-/// What kind of failure a span ended with: a status code, or the name of one.
+/// The kind of failure that ended a span: a status code or its name.
 pub const ERROR_TYPE: &str = "error.type";

@@ -4,22 +4,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Hop, TraceParent};
 
-/// The trace context of a write, kept beside its revision and handed on with its watch event.
+/// The trace context of a write, stored with its revision and forwarded with its watch event.
 ///
-/// The *cause* is the span that wrote this version. The *intent* is the span that last wrote more than the status:
-/// a write of status (or of managed fields) copies it from the version before. A reaction is a child of the intent.
+/// The *cause* is the span that wrote this version. The *intent* is the span that last wrote more than the status; a
+/// write of the status or managed fields copies it from the previous version. A reaction is a child of the intent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Cause {
     /// The span of the write itself.
     pub cause: Option<TraceParent>,
-    /// The span of the newest write that changed what is wanted.
+    /// The span of the latest write that changed the desired state.
     pub intent: Option<TraceParent>,
-    /// When the cause wrote, by the API server's clock, in nanoseconds since the epoch.
+    /// The time of the cause's write by the API server's clock, in nanoseconds since the epoch.
     pub cause_time: i64,
-    /// When the intent wrote, by the API server's clock, in nanoseconds since the epoch.
+    /// The time of the intent's write by the API server's clock, in nanoseconds since the epoch.
     pub intent_time: i64,
-    /// The writer sent no trace; the API server took the intent of the object or of its owner.
+    /// The writer sent no trace context, so the API server used the intent of the object or its owner.
     pub inferred: bool,
 }
 
@@ -30,7 +30,7 @@ impl Cause {
         Self { cause: Some(span), intent: Some(span), cause_time: time, intent_time: time, inferred: false }
     }
 
-    /// Nothing is known.
+    /// Whether it holds no trace context.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.cause.is_none() && self.intent.is_none()

@@ -19,15 +19,15 @@ pub fn server_layer(hop: Hop) -> ServerTrace {
     ServerTrace { hop }
 }
 
-/// See [`server_layer`]. Calls without a trace are not traced: heartbeats, watches and health checks come that way.
+/// See [`server_layer`]. Calls without a trace context, such as heartbeats, watches and health checks, are not traced.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerTrace {
     hop: Hop,
 }
 
-/// The layer for a tonic client: inside a span, a call gets a CLIENT span and names it to the server.
+/// The layer for a tonic client. Inside a span, a call gets a CLIENT span, which is propagated to the server.
 ///
-/// The span ends when the response's head stands: for a unary call that is the answer, for a stream its begin.
+/// The span ends when the response headers arrive: with the response of a unary call, or at the start of a stream.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientTrace {
     hop: Hop,
@@ -41,14 +41,14 @@ impl ClientTrace {
     }
 }
 
-/// What [`ServerTrace`] makes of a service.
+/// The service that [`ServerTrace`] produces.
 #[derive(Clone, Debug)]
 pub struct ServerTraceService<S> {
     inner: S,
     layer: ServerTrace,
 }
 
-/// What [`ClientTrace`] makes of a channel.
+/// The service that [`ClientTrace`] produces.
 #[derive(Clone, Debug)]
 pub struct ClientTraceService<S> {
     inner: S,
@@ -123,7 +123,7 @@ where
         let Some(caller) = current() else {
             return Box::pin(self.inner.call(request));
         };
-        // A trace that is not recorded goes on, but nobody would see the span.
+        // An unsampled trace is propagated, but needs no span.
         if !caller.sampled() {
             if let Some(parent) = self.layer.hop.carry(Some(caller)) {
                 set(request.headers_mut(), parent);
@@ -167,7 +167,7 @@ fn name(service: &str, method: &str) -> String {
     if service.is_empty() { method.to_owned() } else { format!("{service}.{method}") }
 }
 
-/// Codes that are a server's fault; of a client's span every code but OK is a failure.
+/// The codes that count as server errors. For a client span, every code but OK is a failure.
 const SERVER_FAULTS: [tonic::Code; 6] = [
     tonic::Code::Unknown,
     tonic::Code::DeadlineExceeded,
@@ -180,7 +180,8 @@ const SERVER_FAULTS: [tonic::Code; 6] = [
 fn note_status<R, E: std::fmt::Display>(span: &tracing::Span, answer: &Result<::http::Response<R>, E>, kind: Kind) {
     match answer {
         Ok(response) => {
-            // An error without a message comes in the head; one after a message comes in trailers, which end the stream.
+            // An error without a message comes in the headers. One after a message comes in the trailers, which end the
+            // stream.
             let Some(status) = tonic::Status::from_header_map(response.headers()) else { return };
             let code = status.code();
             span.attribute(RPC_STATUS, i64::from(i32::from(code)));

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use crate::TraceParent;
 
-/// The environment variable that names the hops (by comma) that lose the trace context in this process.
+/// The environment variable with the comma-separated hops that drop the trace context in this process.
 const CUT: &str = "TRIREME_TRACE_CUT";
 
 /// A hop of a trace context from one process, or one part of a process, to the next.
@@ -28,7 +28,7 @@ pub enum Hop {
 }
 
 impl Hop {
-    /// The hop's word in `TRIREME_TRACE_CUT`.
+    /// The hop's name in `TRIREME_TRACE_CUT`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -42,7 +42,7 @@ impl Hop {
         }
     }
 
-    /// Whether this process was told to lose the context at this hop.
+    /// Whether this process is configured to drop the context at this hop.
     #[must_use]
     pub fn is_cut(self) -> bool {
         static HOPS: OnceLock<BTreeSet<String>> = OnceLock::new();
@@ -50,7 +50,7 @@ impl Hop {
         !cut.is_empty() && cut.contains(self.as_str())
     }
 
-    /// What arrives of `parent` after this hop: itself, or nothing when the hop is cut.
+    /// Returns `parent`, or `None` if this hop is cut.
     #[must_use]
     pub fn carry(self, parent: Option<TraceParent>) -> Option<TraceParent> {
         parent.filter(|_| !self.is_cut())

@@ -27,14 +27,14 @@ pub fn extract_actix(headers: &actix_web::http::header::HeaderMap) -> Option<Tra
     headers.get(TRACEPARENT)?.to_str().ok().and_then(TraceParent::parse)
 }
 
-/// Puts the current span's name into the headers of an outgoing request, unless there is none or `hop` is cut.
+/// Injects the current span's context into an outgoing request's headers, unless there is none or `hop` is cut.
 pub fn inject(hop: Hop, headers: &mut ::http::HeaderMap) {
     if let Some(parent) = hop.carry(current()) {
         set(headers, parent);
     }
 }
 
-/// Names `parent` as the caller's span.
+/// Sets `parent` as the caller's span.
 pub fn set(headers: &mut ::http::HeaderMap, parent: TraceParent) {
     // Hexadecimal digits and dashes are always a valid header.
     if let Ok(value) = ::http::HeaderValue::try_from(parent.to_string()) {
@@ -42,9 +42,9 @@ pub fn set(headers: &mut ::http::HeaderMap, parent: TraceParent) {
     }
 }
 
-/// Middleware for actix-web: a request that carries a trace gets a SERVER span named `METHOD pattern`.
+/// Middleware for actix-web. A request with a trace context gets a SERVER span named `METHOD pattern`.
 ///
-/// The span ends when the response's head stands, so that of a streamed log or exec does not last as long as the stream.
+/// The span ends when the response headers are ready, so it does not last as long as a streamed log or exec.
 #[derive(Clone, Debug)]
 pub struct ServerTrace {
     hop: Hop,
@@ -75,7 +75,7 @@ where
     }
 }
 
-/// What [`ServerTrace`] makes of a service.
+/// The service that [`ServerTrace`] produces.
 #[derive(Debug)]
 pub struct ServerTraceService<S> {
     inner: S,

@@ -23,32 +23,32 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Overrides the log filter, in `tracing`'s directives; those about spans have no effect.
 const LOG_ENV: &str = "TRIREME_LOG";
 
-/// What can go wrong here.
+/// A telemetry setup error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The collector's address cannot be used.
     #[error("OTLP endpoint {endpoint:?}: {reason}")]
     Endpoint {
-        /// As it was given.
+        /// The address as given.
         endpoint: String,
-        /// Why not.
+        /// The reason.
         reason: String,
     },
-    /// The log level is none.
+    /// The log level is invalid.
     #[error("log level {0:?}: {1}")]
     LogLevel(String, String),
-    /// Another subscriber is in place.
+    /// Another subscriber is already installed.
     #[error("telemetry is already set up in this process")]
     AlreadySet,
 }
 
-/// How log lines look.
+/// The log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -64,25 +64,25 @@ impl FromStr for LogFormat {
     }
 }
 
-/// What a process says about itself and where its telemetry goes.
+/// A process's identity and telemetry settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `service.name`: apiserver, store, controllers, scheduler, kubelet, proxy, network.
     pub service: String,
     /// `service.instance.id`: a node's or replica's name.
     pub instance: String,
-    /// The collector's OTLP gRPC address (`http://127.0.0.1:4317`); none: spans are not sent.
+    /// The collector's OTLP gRPC address (`http://127.0.0.1:4317`). Without it, spans are not exported.
     pub otlp_endpoint: Option<String>,
-    /// The part of all traces that is recorded, 0 to 1.
+    /// The fraction of traces to sample, from 0 to 1.
     pub sampling: f64,
-    /// How log lines look.
+    /// The log format.
     pub log_format: LogFormat,
     /// A level (`info`) or `tracing` directives (`info,trireme_store=debug`).
     pub log_level: String,
 }
 
 impl Settings {
-    /// Everything recorded, nothing sent, text logs at `info`.
+    /// The defaults: sample everything, export nothing, and log text at `info`.
     #[must_use]
     pub fn new(service: impl Into<String>) -> Self {
         Self {
@@ -96,7 +96,7 @@ impl Settings {
     }
 }
 
-/// Keeps telemetry running; sends what is left when it is shut down or dropped.
+/// Keeps telemetry running, and flushes it when shut down or dropped.
 #[derive(Debug)]
 #[must_use = "telemetry stops when the guard is dropped"]
 pub struct Guard {
@@ -104,7 +104,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Sends the spans that are left, for at most a few seconds.
+    /// Flushes the remaining spans, waiting at most a few seconds.
     pub async fn shutdown(mut self) {
         if let Some(provider) = self.provider.take() {
             let _ = tokio::task::spawn_blocking(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT)).await;
@@ -127,11 +127,11 @@ impl Drop for Guard {
     }
 }
 
-/// Sets the process up. Call it once, inside a tokio runtime that outlives the guard.
+/// Initializes telemetry. Call it once, inside a tokio runtime that outlives the guard.
 ///
 /// # Errors
-/// When the collector's address or the log level is malformed, or telemetry is already set up. A collector that does
-/// not answer is no error.
+/// The collector's address or the log level is malformed, or telemetry is already initialized. An unreachable collector
+/// is not an error.
 pub fn init(mut settings: Settings) -> Result<Guard, Error> {
     let warnings = environment::apply(&mut settings);
     metrics_page::install();
@@ -146,15 +146,15 @@ pub fn init(mut settings: Settings) -> Result<Guard, Error> {
         .with_target(false)
         .with_level(false)
         .with_tracked_inactivity(false)
-        // Only our own spans: those of HTTP and database libraries are not part of a trace's shape.
+        // Export only Trireme's spans, not those of HTTP and database libraries.
         .with_filter(Targets::new().with_target("trireme", LevelFilter::INFO));
 
     let format = match settings.log_format {
         LogFormat::Text => logs::Format::Text,
         LogFormat::Json => logs::Format::Json { service: settings.service.clone() },
     };
-    // A line takes its ids from OpenTelemetry: spans need not be formatted for it. Without the hint nothing would be left
-    // out by its level alone, which is the cheap way.
+    // Log lines take their IDs from OpenTelemetry, so spans need not be formatted. The hint keeps the cheap filtering
+    // by level enabled.
     let events = filter_fn(|metadata| metadata.is_event()).with_max_level_hint(LevelFilter::TRACE);
     let lines = tracing_subscriber::fmt::layer()
         .event_format(format)
@@ -195,9 +195,9 @@ fn provider(settings: &Settings) -> Result<SdkTracerProvider, Error> {
     Ok(builder.build())
 }
 
-/// Our own lines at the asked level; those of libraries from `warn` on, and of the exporter none: it complains at every
-/// attempt while there is no collector. Nor of the consensus library, which complains at every attempt to reach a member
-/// that is away: the store says itself who leads and who cannot be reached.
+/// Logs Trireme's crates at the requested level and libraries at `warn`. The exporter and the Raft library are
+/// silenced, since they log every failed attempt to reach a collector or member. The store itself logs leader changes
+/// and unreachable members.
 fn log_filter(level: &str) -> Result<EnvFilter, Error> {
     let asked = std::env::var(LOG_ENV).ok().filter(|text| !text.is_empty()).unwrap_or_else(|| level.to_owned());
     let text = if asked.parse::<LevelFilter>().is_ok() {

@@ -12,7 +12,7 @@ use tracing_subscriber::registry::LookupSpan;
 use crate::TraceParent;
 use opentelemetry::trace::TraceContextExt;
 
-/// One event, one line.
+/// Formats each event as one line.
 pub(crate) enum Format {
     Text,
     Json { service: String },

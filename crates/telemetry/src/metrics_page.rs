@@ -9,26 +9,26 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 const BUCKETS: &[f64] =
     &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
 
-/// How often histograms are summed up: until then they keep every single figure, whether anybody reads the page or not.
+/// How often histograms are aggregated. Until then they retain every sample, whether or not the metrics are scraped.
 const SUM_UP: Duration = Duration::from_secs(5);
 
 static PAGE: OnceLock<PrometheusHandle> = OnceLock::new();
 
-/// Installs the recorder behind the `metrics` macros, once a process.
+/// Installs the recorder for the `metrics` macros, once per process.
 pub(crate) fn install() {
     PAGE.get_or_init(|| {
         let builder = PrometheusBuilder::new();
-        // The buckets are a constant that is not empty, the only thing this refuses.
+        // This fails only for empty buckets, and the constant is not empty.
         let builder = builder.set_buckets(BUCKETS).unwrap_or_else(|_| PrometheusBuilder::new());
         let recorder = builder.build_recorder();
         let handle = recorder.handle();
-        // Someone else's recorder (a test's) stays in place; this page is then empty.
+        // An existing recorder, such as a test's, stays in place; this endpoint is then empty.
         let _ = metrics::set_global_recorder(recorder);
         handle
     });
 }
 
-/// Sums histograms up for as long as the process runs.
+/// Aggregates histograms periodically for the life of the process.
 pub(crate) async fn keep_small() {
     loop {
         tokio::time::sleep(SUM_UP).await;

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use opentelemetry::trace::{SpanContext, SpanId, TraceFlags, TraceId, TraceState};
 use serde::{Deserialize, Serialize};
 
-/// The name of a span: trace id, span id and flags. Displays as, and parses from, W3C's `traceparent`.
+/// A span's identity: trace ID, span ID and flags. It is formatted and parsed as W3C's `traceparent`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct TraceParent {
@@ -15,7 +15,7 @@ pub struct TraceParent {
     flags: u8,
 }
 
-/// A string that is no valid `traceparent`.
+/// The error for an invalid `traceparent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a W3C traceparent")]
 pub struct InvalidTraceParent;
@@ -34,7 +34,7 @@ impl TraceParent {
         })
     }
 
-    /// Parses a `traceparent` header; `None` when it is not one.
+    /// Parses a `traceparent` header. Returns `None` if it is invalid.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();

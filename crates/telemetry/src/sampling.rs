@@ -2,7 +2,7 @@
 
 use opentelemetry_sdk::trace::Sampler;
 
-/// Samples `ratio` of all traces, by their id, so that all processes decide alike about a given trace id.
+/// Samples `ratio` of all traces by their ID, so that all processes make the same decision for a trace.
 pub(crate) fn sampler(ratio: f64) -> Sampler {
     let root = if ratio >= 1.0 {
         Sampler::AlwaysOn

@@ -9,7 +9,7 @@ use tracing_opentelemetry::{OpenTelemetrySpanExt, SetParentError};
 use crate::TraceParent;
 use crate::ids;
 
-/// Whose child a span is.
+/// A span's parent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Parent {
     /// The span that is current where it is started.
@@ -17,9 +17,9 @@ pub enum Parent {
     Current,
     /// A span of another process, or of an earlier time.
     Remote(TraceParent),
-    /// Nobody's: a new trace.
+    /// No parent; starts a new trace.
     Root,
-    /// Nobody's, in the trace with this id. Several such roots may share a trace.
+    /// No parent, in the trace with this ID. Several such roots may share a trace.
     RootWithTraceId([u8; 16]),
 }
 
@@ -63,7 +63,7 @@ pub fn start(name: impl Into<Cow<'static, str>>, parent: Parent, links: &[TraceP
     span(name).parent(parent).links(links).start()
 }
 
-/// Begins the description of a span; [`Builder::start`] starts it.
+/// Creates a span builder; [`Builder::start`] starts the span.
 pub fn span(name: impl Into<Cow<'static, str>>) -> Builder {
     Builder {
         name: name.into(),
@@ -86,7 +86,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Whose child it is; the current span's unless said otherwise.
+    /// Sets the parent. Defaults to the current span.
     pub fn parent(mut self, parent: Parent) -> Self {
         self.parent = parent;
         self
@@ -98,13 +98,13 @@ impl Builder {
         self
     }
 
-    /// A span that it has to do with but is no child of.
+    /// Links a related span that is not its parent.
     pub fn link(mut self, link: TraceParent) -> Self {
         self.links.push(link);
         self
     }
 
-    /// More of them.
+    /// Adds several links.
     pub fn links(mut self, links: &[TraceParent]) -> Self {
         self.links.extend_from_slice(links);
         self
@@ -127,7 +127,7 @@ impl Builder {
         if span.is_disabled() {
             return span;
         }
-        // What is not recorded there is not recorded here.
+        // An unsampled remote parent makes this span unsampled too.
         let is_seen = !matches!(self.parent, Parent::Remote(parent) if !parent.sampled());
         for attribute in self.attributes.into_iter().filter(|_| is_seen) {
             span.set_attribute(attribute.key, attribute.value);
@@ -153,21 +153,21 @@ impl Builder {
     }
 }
 
-/// The name of the current span, if there is one.
+/// The current span's context, if there is one.
 #[must_use]
 pub fn current() -> Option<TraceParent> {
     tracing::Span::current().trace_parent()
 }
 
-/// What can be said about a span after it has started.
+/// Operations on a started span.
 pub trait SpanExt {
-    /// Its name, for others to be children of.
+    /// Its context, for use as a parent.
     fn trace_parent(&self) -> Option<TraceParent>;
     /// Sets an attribute.
     fn attribute(&self, key: &'static str, value: impl Into<Value>);
     /// Adds a link.
     fn link(&self, link: TraceParent);
-    /// Makes it a child of `parent`. It must not have been entered or named yet, nor have children.
+    /// Makes it a child of `parent`. It must not have been entered, had its context read, or have children.
     fn join(&self, parent: TraceParent);
     /// Marks it as failed.
     fn fail(&self, why: impl Into<Cow<'static, str>>);

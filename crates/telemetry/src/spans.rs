@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::TraceParent;
 
-/// How many spans are kept that begin a trace, and how many others.
+/// The number of root spans to retain, and the number of other spans.
 const KEPT: usize = 512;
 
 /// A finished span.
@@ -33,7 +33,7 @@ pub struct Finished {
     pub kind: &'static str,
     /// Start, in nanoseconds since the epoch.
     pub start_unix_nanos: u64,
-    /// Length in microseconds.
+    /// Duration in microseconds.
     pub duration_micros: u64,
     /// What went wrong, if it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,8 +46,8 @@ pub struct Finished {
     pub links: Vec<TraceParent>,
 }
 
-/// The last finished spans. Clones share them. What began a trace has room of its own: of a large trace it would be the first
-/// to go, and it says what all the others are about.
+/// The most recent finished spans. Clones share them. Spans that start a trace have their own buffer: in a large trace
+/// they would be evicted first, although they give the others their context.
 #[derive(Clone, Debug)]
 pub struct Recent {
     rings: Arc<Mutex<Rings>>,
@@ -61,19 +61,19 @@ struct Rings {
 }
 
 impl Recent {
-    /// Has room for `capacity` spans that begin a trace, and for as many others.
+    /// Holds up to `capacity` spans that start a trace, and as many others.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self { rings: Arc::default(), capacity }
     }
 
-    /// Those of this process.
+    /// This process's instance.
     pub fn global() -> &'static Self {
         static RECENT: OnceLock<Recent> = OnceLock::new();
         RECENT.get_or_init(|| Self::new(KEPT))
     }
 
-    /// The spans in the order in which they began; only those of `trace_id` (hexadecimal) if one is given.
+    /// The spans in start order, optionally only those of `trace_id` (hexadecimal).
     #[must_use]
     pub fn spans(&self, trace_id: Option<&str>) -> Vec<Finished> {
         let mut kept: Vec<SpanData> = {

@@ -1,4 +1,4 @@
-//! An instance of its own for a test.
+//! A dedicated cluster instance for a test.
 
 use std::{
     fs,
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::kubectl::{self, Output};
 
-/// What `trireme up` is told besides the state directory.
+/// The options for `trireme up`, other than the state directory.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// Arguments of `trireme up`.
@@ -25,13 +25,13 @@ pub struct Options {
 }
 
 impl Options {
-    /// These arguments of `trireme up`, separated by blanks.
+    /// Options from space-separated arguments of `trireme up`.
     #[must_use]
     pub fn new(arguments: &str) -> Self {
         Self { arguments: arguments.split_whitespace().map(str::to_owned).collect(), environment: Vec::new() }
     }
 
-    /// One more variable in the environment of every service.
+    /// Adds a variable to the environment of every service.
     #[must_use]
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
@@ -50,33 +50,33 @@ impl Cluster {
     /// Brings an instance up in a temporary state directory.
     ///
     /// # Errors
-    /// What `trireme up` said.
+    /// `trireme up` failed; the error has its output.
     pub fn up(options: Options) -> anyhow::Result<Self> {
         let cluster = Self::new(options)?;
         cluster.start()?;
         Ok(cluster)
     }
 
-    /// An instance of which nothing runs yet.
+    /// Creates an instance without starting it.
     ///
     /// # Errors
-    /// No temporary folder.
+    /// The temporary directory cannot be created.
     pub fn new(options: Options) -> anyhow::Result<Self> {
         Ok(Self { folder: tempfile::tempdir()?, options })
     }
 
-    /// Runs `trireme up` again: starts what does not run.
+    /// Runs `trireme up` again, to start any stopped processes.
     ///
     /// # Errors
-    /// What it said.
+    /// It failed; the error has its output.
     pub fn start(&self) -> anyhow::Result<String> {
         self.run_up(&[])
     }
 
-    /// The same for these parts alone: their names, separated by commas.
+    /// The same for only these comma-separated parts.
     ///
     /// # Errors
-    /// As [`Self::start`].
+    /// As for [`Self::start`].
     pub fn start_only(&self, parts: &str) -> anyhow::Result<String> {
         self.run_up(&["--only", parts])
     }
@@ -97,7 +97,7 @@ impl Cluster {
     /// Runs `trireme down`.
     ///
     /// # Errors
-    /// What it said.
+    /// It failed; the error has its output.
     pub fn stop(&self) -> anyhow::Result<()> {
         let output = Command::new(program()?).args(["down", "--state-dir"]).arg(self.state()).output()?;
         if !output.status.success() {
@@ -128,10 +128,10 @@ impl Cluster {
         Ok(u16::try_from(port)?)
     }
 
-    /// Runs kubectl as the administrator; the arguments are separated by blanks.
+    /// Runs kubectl as the administrator, with space-separated arguments.
     ///
     /// # Errors
-    /// It could not be run; what it answers is in the output.
+    /// It could not be run. Its own failures are in the output.
     pub fn kubectl(&self, arguments: &str) -> anyhow::Result<Output> {
         self.kubectl_with(&arguments.split_whitespace().collect::<Vec<_>>(), "")
     }
@@ -144,16 +144,16 @@ impl Cluster {
         kubectl::run(self.kubectl_command(arguments), input)
     }
 
-    /// A kubectl to be started by the test.
+    /// A kubectl command for the test to start.
     #[must_use]
     pub fn kubectl_command(&self, arguments: &[&str]) -> Command {
         kubectl::command(&self.kubeconfig(), self.folder.path(), arguments)
     }
 
-    /// `kubectl apply -f -` of a manifest.
+    /// Runs `kubectl apply -f -` on a manifest.
     ///
     /// # Errors
-    /// What kubectl said.
+    /// kubectl failed; the error has its output.
     pub fn apply(&self, manifest: &str) -> anyhow::Result<String> {
         self.kubectl_with(&["apply", "-f", "-"], manifest)?.ok()
     }
@@ -161,7 +161,7 @@ impl Cluster {
     /// The names of the processes that `up` started.
     ///
     /// # Errors
-    /// The folder of pids cannot be read.
+    /// The pid directory cannot be read.
     pub fn processes(&self) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(self.state().join("pids"))? {
@@ -210,14 +210,14 @@ impl Cluster {
 impl Drop for Cluster {
     #[allow(clippy::print_stderr, reason = "there is nobody left to hand an error to")]
     fn drop(&mut self) {
-        // Not a panic: a test that failed has said so already, and what `down` could not do must not hide it.
+        // Do not panic, so that a failure of `down` does not hide the test's own failure.
         if let Err(error) = self.stop() {
             eprintln!("{error:#}");
         }
     }
 }
 
-/// The `trireme` program: in `$TRIREME_BIN`, else in the target folder's `release` or `debug`.
+/// The `trireme` binary: in `$TRIREME_BIN`, or else in the target directory's `release` or `debug`.
 ///
 /// # Errors
 /// It is in none of them.

@@ -1,4 +1,4 @@
-//! An OTLP collector that keeps what it is sent.
+//! An OTLP collector that stores the spans it receives.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 /// A finished span.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Span {
-    /// `service.name` of who made it.
+    /// The `service.name` of its source.
     pub service: String,
     /// Its name.
     pub name: String,
@@ -39,7 +39,7 @@ pub struct Span {
 
 type Spans = Arc<Mutex<Vec<Span>>>;
 
-/// A collector on a port of its own; it ends when dropped.
+/// A collector on its own port. It stops when dropped.
 #[derive(Debug)]
 pub struct Collector {
     address: SocketAddr,
@@ -48,10 +48,10 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Starts it.
+    /// Starts the collector.
     ///
     /// # Errors
-    /// No port can be had.
+    /// No port is available.
     pub fn start() -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))?;
@@ -64,7 +64,7 @@ impl Collector {
         Ok(Self { address, spans, _runtime: runtime })
     }
 
-    /// What `--otlp` is given.
+    /// The URL to pass to `--otlp`.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://{}", self.address)

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// A file below `$TRIREME_CACHE`, else `~/.cache/trireme`; whether it is there is not looked at.
+/// The path of a file under `$TRIREME_CACHE`, or else `~/.cache/trireme`. It may not exist.
 #[must_use]
 pub fn installed(file: &str) -> PathBuf {
     let cache = std::env::var_os("TRIREME_CACHE").map_or_else(

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::installed;
 
-/// What a command printed and how it ended.
+/// A command's output and exit code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
     /// Exit code; -1 if a signal ended it.
@@ -26,7 +26,7 @@ impl Output {
     /// Standard output of a command that succeeded.
     ///
     /// # Errors
-    /// It failed: what it said.
+    /// It failed; the error has its output.
     pub fn ok(self) -> anyhow::Result<String> {
         if self.code != 0 {
             bail!("exit code {}: {}{}", self.code, self.stdout, self.stderr);

@@ -1,14 +1,14 @@
-//! What tests are made with: a real cluster, real kubectl, a real OTLP collector.
+//! Test support: a real cluster, real kubectl and a real OTLP collector.
 //!
-//! - [`Cluster`]: an instance of its own in a temporary state directory, brought up by `trireme up` and taken down when
-//!   dropped; processes of it can be killed and started again.
-//! - [`kubectl`] and [`Cluster::kubectl`]: the unmodified kubectl, with what it printed and how it ended.
-//! - [`installed()`]: where the programs are that tests drive a cluster with.
+//! - [`Cluster`]: a dedicated instance in a temporary state directory, started by `trireme up` and stopped when
+//!   dropped. Its processes can be killed and restarted.
+//! - [`kubectl`] and [`Cluster::kubectl`]: the unmodified kubectl, with its output and exit code.
+//! - [`installed()`]: the location of the binaries that tests drive a cluster with.
 //! - [`golden()`]: the directory with upstream's protobuf fixtures and API documents.
-//! - [`Collector`]: takes spans over OTLP and answers what trace they form.
+//! - [`Collector`]: receives spans over OTLP and groups them by trace.
 //! - [`netns`]: network namespaces as nodes, Pods and neighbours.
-//! - [`poll`]: waits for a state with a deadline. Nothing here sleeps in place of looking.
-//! - [`ports`]: ports for processes that must be told theirs before they start.
+//! - [`poll`]: waits for a condition with a deadline. Nothing here sleeps instead of polling.
+//! - [`ports`]: ports for processes that need theirs before they start.
 
 mod cluster;
 mod collector;

@@ -20,10 +20,10 @@ use crate::poll::TIMEOUT;
 pub struct Namespace(String);
 
 impl Namespace {
-    /// Makes one; `what` ends its name.
+    /// Creates a namespace whose name ends in `what`.
     ///
     /// # Errors
-    /// What `ip` said.
+    /// `ip` failed; the error has its output.
     pub fn new(what: &str) -> anyhow::Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!("tt{}n{}{what}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -45,15 +45,15 @@ impl Namespace {
         format!("/run/netns/{}", self.0)
     }
 
-    /// What `ip ARGUMENTS` prints in it.
+    /// Runs `ip ARGUMENTS` in the namespace, and returns its output.
     ///
     /// # Errors
-    /// What `ip` said.
+    /// `ip` failed; the error has its output.
     pub fn ip(&self, arguments: &[&str]) -> anyhow::Result<String> {
         ip(&[&["-n", &self.0], arguments].concat())
     }
 
-    /// Runs something on a thread inside, beside the caller.
+    /// Spawns a thread in the namespace.
     ///
     /// # Panics
     /// The namespace cannot be entered.
@@ -67,18 +67,18 @@ impl Namespace {
         })
     }
 
-    /// Runs something on a thread inside.
+    /// Runs `work` on a thread in the namespace, and waits for it.
     ///
     /// # Panics
-    /// It did.
+    /// `work` panicked.
     pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         self.spawn(work).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
-    /// Runs something async inside.
+    /// Runs async `work` in the namespace.
     ///
     /// # Panics
-    /// It did, or there is no runtime.
+    /// `work` panicked, or the runtime cannot be created.
     pub fn block_on<T, F>(&self, work: impl FnOnce() -> F + Send + 'static) -> T
     where
         T: Send + 'static,
@@ -90,39 +90,40 @@ impl Namespace {
         })
     }
 
-    /// Answers every TCP connection to `port` with what `answer` makes of the client's address.
+    /// Responds to every TCP connection to `port` with the result of `answer` for the client's address.
     ///
     /// # Errors
-    /// The port is taken.
+    /// The port is in use.
     pub fn serve(&self, port: u16, answer: impl Fn(SocketAddr) -> String + Send + 'static) -> std::io::Result<()> {
         let listener = self.run(move || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)))?;
         std::thread::spawn(move || {
             while let Ok((mut stream, peer)) = listener.accept() {
-                // A client that went away asks nothing any more.
+                // The client may have disconnected.
                 let _ = stream.write_all(answer(peer).as_bytes());
             }
         });
         Ok(())
     }
 
-    /// Connects from inside and reads the whole answer.
+    /// Connects from the namespace and reads the whole response.
     ///
     /// # Errors
-    /// No connection or no answer.
+    /// The connection or the read failed.
     pub fn ask(&self, address: Ipv4Addr, port: u16) -> std::io::Result<String> {
         self.run(move || ask(address, port))
     }
 
-    /// Whether what is sent to an address vanishes: nothing has come back when `witness`, whom this one asks later, has
-    /// answered.
+    /// Whether packets to an address are silently dropped: nothing has come back by the time `witness`, which is
+    /// contacted later, has responded.
     ///
     /// # Errors
-    /// The witness cannot be asked.
+    /// The witness cannot be reached.
     pub fn is_ignored_by(&self, address: Ipv4Addr, port: u16, (witness, at): (Ipv4Addr, u16)) -> std::io::Result<bool> {
         self.block_on(move || async move {
             let mut asked = pin!(tokio::net::TcpStream::connect((address, port)));
             let mut silent = false;
-            // The first look sends; each answer of the witness lets the kernel tell what came meanwhile.
+            // The first poll sends. Each response from the witness lets the kernel report what has arrived in the
+            // meantime.
             for _ in 0..4 {
                 silent = poll_fn(|context| Poll::Ready(asked.as_mut().poll(context).is_pending())).await;
                 if !silent {
@@ -138,10 +139,10 @@ impl Namespace {
         })
     }
 
-    /// Whether somebody inside, as `nft monitor` does, hears of changes to the packet filter's rules.
+    /// Whether a process in the namespace, such as `nft monitor`, is subscribed to nftables rule changes.
     ///
     /// # Errors
-    /// The kernel does not say.
+    /// The kernel's list of sockets cannot be read.
     pub fn hears_of_rules(&self) -> std::io::Result<bool> {
         // NETLINK_NETFILTER, and the bit of NFNLGRP_NFTABLES.
         const FAMILY: &str = "12";
@@ -157,15 +158,15 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        // One that was never made, or that somebody removed, is gone as it should be.
+        // The namespace may not exist, which is fine.
         let _ = Command::new("ip").args(["netns", "delete", &self.0]).status();
     }
 }
 
-/// In the caller's namespace: connects and reads the whole answer.
+/// Connects from the caller's namespace and reads the whole response.
 ///
 /// # Errors
-/// No connection or no answer.
+/// The connection or the read failed.
 pub fn ask(address: Ipv4Addr, port: u16) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, port)), TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;

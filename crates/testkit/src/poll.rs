@@ -1,23 +1,23 @@
-//! Waiting for a state, with a deadline.
+//! Waits for a condition, with a deadline.
 
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-/// How long a state may take whose time is not what a test is about: generous, for a machine that has other work too.
+/// The timeout for waits whose duration a test does not measure. It is generous, to allow for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// The former name of [`TIMEOUT`].
 pub const PATIENCE: Duration = TIMEOUT;
 
-/// How often the state is looked at.
+/// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// The same where a look costs next to nothing.
+/// The polling interval for cheap checks.
 const SHORT_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Looks until `look` gives something, at most `patience`; `Err` of `look` says why not yet.
+/// Polls `look` until it succeeds, for at most `patience`. An `Err` from `look` explains why it has not yet.
 ///
 /// # Errors
-/// The last reason, when the deadline has passed.
+/// The last error, once the deadline has passed.
 pub fn until<T>(what: &str, patience: Duration, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + patience;
     loop {
@@ -31,7 +31,7 @@ pub fn until<T>(what: &str, patience: Duration, mut look: impl FnMut() -> anyhow
     }
 }
 
-/// Inside a runtime: looks until `look` finds something, at most `patience`.
+/// Polls `look` asynchronously until it returns a value, for at most `patience`.
 ///
 /// # Errors
 /// The deadline has passed.
@@ -51,7 +51,7 @@ where
     }
 }
 
-/// Inside a runtime: looks until it is so, at most [`TIMEOUT`].
+/// Polls a condition asynchronously until it holds, for at most [`TIMEOUT`].
 ///
 /// # Errors
 /// The deadline has passed.

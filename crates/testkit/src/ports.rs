@@ -1,4 +1,4 @@
-//! Ports for processes that must be told theirs before they start.
+//! Ports for processes that need theirs before they start.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -6,18 +6,18 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::bail;
 
-/// Below the range that the kernel gives to outgoing connections: one of those cannot take the port of a process that is
-/// down for a moment. (`trireme up` gives ports from 20000 to 29000.)
+/// Below the kernel's ephemeral range, so that an outgoing connection cannot take the port of a process that is briefly
+/// down. (`trireme up` assigns ports from 20000 to 29000.)
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 9_000;
 
-/// Keeps the ports of this process from others that run tests; given back when the process ends.
+/// The locks that reserve this process's ports against other test processes. They are released when it exits.
 static HELD: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// A TCP port of 127.0.0.1 that is this process's until it ends, whether something listens there or not.
+/// Reserves a TCP port on 127.0.0.1 until this process exits, whether or not anything listens on it.
 ///
 /// # Errors
-/// There is none, or the folder of the locks cannot be written.
+/// No port is free, or the lock directory cannot be written.
 pub fn reserve() -> anyhow::Result<u16> {
     let folder = std::env::temp_dir().join("trireme-test-ports");
     fs::create_dir_all(&folder)?;

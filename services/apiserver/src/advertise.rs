@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use crate::config::{Config, EndpointReconciler};
 use crate::error::Error;
 
-/// The address: what the flag says, else where the server listens, else where this machine's way out begins.
+/// Returns the advertised address: the flag's value, else the listen address, else the source address of the default
+/// route.
 ///
-/// It stands in the endpoints of `default/kubernetes`, so it has to be one that an endpoint may have; as upstream, a
-/// server without such an address does not start, unless it is told to keep out of the endpoints.
+/// It is published in the endpoints of `default/kubernetes`, so it must be a valid endpoint address. As upstream, a
+/// server without one does not start, unless it is configured to stay out of the endpoints.
 pub(crate) fn address(config: &Config) -> Result<IpAddr, Error> {
     let bound = config.bind_address;
     let found = trireme_service::reachable_address(config.advertise_address, bound);
@@ -29,11 +30,12 @@ pub(crate) fn address(config: &Config) -> Result<IpAddr, Error> {
     }
 }
 
-/// Host and port under which clients outside of the cluster reach this server: what documents name. `own` is its address.
+/// The host and port at which clients outside the cluster reach this server, as published in documents. `own` is the
+/// server's address.
 pub(crate) fn external(config: &Config, own: IpAddr) -> String {
     let given = config.listeners.external_hostname.as_deref().filter(|name| !name.is_empty());
     let host = given.map_or_else(|| own.to_string(), str::to_owned);
-    // As Go's `net.SplitHostPort`: an address of IPv6 has brackets before a port.
+    // Like Go's `net.SplitHostPort`: an IPv6 address with a port is in brackets.
     let has_port = if host.starts_with('[') { host.contains("]:") } else { host.matches(':').count() == 1 };
     match host.contains(':') {
         _ if has_port => host,
@@ -42,7 +44,7 @@ pub(crate) fn external(config: &Config, own: IpAddr) -> String {
     }
 }
 
-/// Why no endpoint can have the address.
+/// Returns why the address is not valid for an endpoint.
 fn unfit(address: IpAddr) -> Option<&'static str> {
     let (local, multicast) = match address {
         IpAddr::V4(ip) => (ip.is_link_local(), ip.octets()[..3] == [224, 0, 0]),
@@ -89,7 +91,7 @@ mod tests {
         assert_eq!(with(&["--advertise-address=0.0.0.0", "--bind-address=192.0.2.8"]), fit("192.0.2.8"));
     }
 
-    /// What upstream's validation of endpoint addresses refuses.
+    /// The addresses that upstream's endpoint validation rejects.
     #[test]
     fn an_address_that_no_endpoint_can_have_is_refused() {
         for wrong in ["127.0.0.1", "::1", "169.254.1.1", "fe80::1", "224.0.0.1", "ff02::1"] {

@@ -21,14 +21,15 @@ use crate::subresources::{self, Subresources};
 use crate::webhooks::Clients;
 use crate::{admission, advertise, auth, controllers, discovery, openapi, tokens};
 
-/// Equips the engine and starts the duties, which hear from `leaves` that the server is to end. Answers what opens streams to Pods.
+/// Sets the engine's parts and starts the bootstrap controllers, to which `leaves` signals shutdown. Returns the
+/// handler for streams to Pods.
 pub(crate) fn equip(
     engine: &Engine,
     config: &Arc<Config>,
     tasks: &Tasks,
     leaves: CancellationToken,
 ) -> anyhow::Result<Option<Arc<dyn Connect>>> {
-    // All of them: the server needs some that it may not serve.
+    // Use all kinds, because the server needs some that it may not serve.
     let registry = &Arc::new(Registry::builtin().clone());
     let objects: Arc<dyn Objects> = Arc::new(engine.clone());
     let reader: Arc<dyn Reader> = Arc::new(engine.reader.clone());

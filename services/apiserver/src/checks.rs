@@ -17,11 +17,11 @@ use crate::pipeline::Engine;
 use crate::pipeline::limit::Limits;
 use crate::storage::{Client, compactor};
 
-/// How often it is tried whether the log can be written, and how old the last success may be.
+/// How often the log is checked for writability, and the maximum age of the last success.
 const LOG_RHYTHM: Duration = Duration::from_secs(60);
 const LOG_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Adds the checks of the server itself.
+/// Adds the server's own health checks.
 pub(crate) fn install(health: &Health, tasks: &Tasks, client: &Client, engine: &Engine, config: &Config) {
     log(health, tasks);
     store(health, "etcd", Scope::Live, client, config.etcd_healthcheck_timeout);
@@ -37,7 +37,7 @@ pub(crate) fn install(health: &Health, tasks: &Tasks, client: &Client, engine: &
     limits(health, engine);
 }
 
-/// Whether the plugins answer that keep keys, if there are any. A restart of this server would not help them.
+/// Checks that the KMS plugins, if any, respond. Restarting this server would not fix them.
 fn plugins(health: &Health, engine: &Engine) {
     if engine.sealing.plugins().is_empty() {
         return;
@@ -53,7 +53,7 @@ fn plugins(health: &Health, engine: &Engine) {
     });
 }
 
-/// Whether it is known whose request is whose, where that matters.
+/// Checks that flow control can classify requests, if it is enabled.
 fn limits(health: &Health, engine: &Engine) {
     let pass = || async { Ok(()) };
     let Limits::Fair(control) = &engine.limits else {
@@ -67,7 +67,7 @@ fn limits(health: &Health, engine: &Engine) {
     health.add("poststarthook/priority-and-fairness-filter", Scope::Live, pass);
 }
 
-/// Whether what reads the log keeps up: a line that can't be written holds up whoever writes it.
+/// Checks that the log's consumer keeps up, since a blocked write stalls the thread that logs.
 fn log(health: &Health, tasks: &Tasks) {
     let begun = Instant::now();
     let written = Arc::new(AtomicU64::new(0));
@@ -76,7 +76,7 @@ fn log(health: &Health, tasks: &Tasks) {
         let last = last.clone();
         async move {
             loop {
-                // The log's lock is taken: whoever is stuck in a line holds it.
+                // Take the log's lock, which a blocked writer would be holding.
                 let flushed = tokio::task::spawn_blocking(|| std::io::stderr().lock().flush()).await;
                 if matches!(flushed, Ok(Ok(()))) {
                     last.store(begun.elapsed().as_secs(), Ordering::Relaxed);
@@ -91,7 +91,7 @@ fn log(health: &Health, tasks: &Tasks) {
     });
 }
 
-/// Whether the store answers in time.
+/// Checks that the store responds in time.
 fn store(health: &Health, name: &str, scope: Scope, client: &Client, patience: Duration) {
     let client = client.clone();
     health.add(name, scope, move || {
@@ -103,7 +103,7 @@ fn store(health: &Health, name: &str, scope: Scope, client: &Client, patience: D
     });
 }
 
-/// Whether the watch cache has caught up with the store once.
+/// Checks that the watch cache has completed its initial sync.
 pub(crate) fn filled(health: &Health, name: &str, scope: Scope, cache: &Cache) {
     let cache = cache.clone();
     health.add(name, scope, move || {

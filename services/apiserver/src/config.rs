@@ -27,7 +27,7 @@ use enabled::EnabledArgs;
 
 use crate::error::Error;
 
-/// The longest life of a service account token that can be asked for.
+/// The maximum lifetime that can be requested for a service account token.
 const LONGEST_TOKEN: Duration = Duration::from_secs(1 << 32);
 
 /// What the API server is started with.
@@ -249,7 +249,7 @@ pub struct Config {
     pub(crate) common: CommonArgs,
 }
 
-/// Who keeps the endpoints of the kubernetes Service.
+/// How the endpoints of the kubernetes Service are maintained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum EndpointReconciler {
     /// Each server for itself, as long as its identity's Lease lives.
@@ -261,12 +261,12 @@ pub(crate) enum EndpointReconciler {
 // === impl Config ===
 
 impl Config {
-    /// Where HTTPS is served.
+    /// The HTTPS listen address.
     pub(crate) fn rest_address(&self) -> SocketAddr {
         SocketAddr::new(self.bind_address, self.secure_port)
     }
 
-    /// Refuses flags that can't be together.
+    /// Rejects incompatible flags.
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.enable_priority_and_fairness && self.inflight() == 0 {
             let both = "--max-requests-inflight and --max-mutating-requests-inflight";
@@ -286,25 +286,26 @@ impl Config {
         }
     }
 
-    /// The flags of the process. It has so much longer to end as the server goes on after it was told to.
+    /// The process's common flags, with the shutdown timeout extended by the time that the server keeps serving after a
+    /// signal.
     #[must_use]
     pub fn process(&self) -> CommonArgs {
         let shutdown_timeout = self.common.shutdown_timeout.saturating_add(self.afterlife());
         CommonArgs { shutdown_timeout, ..self.common.clone() }
     }
 
-    /// How long the server goes on at most after it was told to end.
+    /// The maximum time that the server keeps serving after a termination signal.
     pub(crate) fn afterlife(&self) -> Duration {
         let drain = if self.listeners.shutdown_send_retry_after { self.request_timeout } else { Duration::ZERO };
         self.listeners.shutdown_delay_duration.saturating_add(drain)
     }
 
-    /// How many requests are served at once, whatever they do.
+    /// The total number of concurrent requests, reads and writes together.
     pub(crate) fn inflight(&self) -> usize {
         self.max_requests_inflight.saturating_add(self.max_mutating_requests_inflight)
     }
 
-    /// Where the gRPC door is.
+    /// The gRPC listen address.
     pub(crate) fn resources_address(&self) -> SocketAddr {
         SocketAddr::new(self.bind_address, self.resources_port)
     }

@@ -25,7 +25,7 @@ pub(crate) fn describe(type_name: &str, field: Option<&str>) -> Option<String> {
     None
 }
 
-/// The nearest start of a character at or before `at`.
+/// The nearest character boundary at or before `at`.
 fn floor(at: usize) -> usize {
     (0..=at).rev().find(|at| DESCRIPTIONS.is_char_boundary(*at)).unwrap_or(0)
 }

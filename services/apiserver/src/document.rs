@@ -9,14 +9,14 @@ use trireme_machinery::go::quote;
 
 use crate::error::Error;
 
-/// A file of YAML or JSON.
+/// Reads a YAML or JSON file.
 pub(crate) fn read(path: &Path) -> Result<Value, Error> {
     let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
     let parsed = codec::parse(Format::Yaml, &text);
     parsed.map(|parsed| parsed.value).map_err(|error| Error::File { path: path.to_owned(), why: error.to_string() })
 }
 
-/// What a text says that is a document of this kind in one of these versions, and names no field twice and none that there is not.
+/// Parses a document of this kind in one of these versions, rejecting duplicate and unknown fields.
 pub(crate) fn strict<T: DeserializeOwned>(text: &[u8], kind: &str, versions: &[&str]) -> Result<T, String> {
     let parsed = codec::parse(Format::Yaml, text).map_err(|error| error.to_string())?;
     let (version, found) = codec::version_kind(&parsed.value).map_err(|error| error.to_string())?;
@@ -34,7 +34,7 @@ pub(crate) fn strict<T: DeserializeOwned>(text: &[u8], kind: &str, versions: &[&
     serde_json::from_value(document).map_err(|error| codec::strict_error(&[error.to_string()]))
 }
 
-/// What a document of this version and kind says.
+/// Deserializes a document of this version and kind.
 pub(crate) fn typed<T: DeserializeOwned>(document: Value, api_version: &str, kind: &str) -> Result<T, String> {
     let mut fields = match document {
         Value::Object(fields) => fields,

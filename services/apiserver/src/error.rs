@@ -4,95 +4,95 @@ use std::path::PathBuf;
 
 use trireme_machinery::status::{Reason, Status};
 
-/// What etcd, and so Kubernetes, says of an object that is too large to be stored.
+/// The message of etcd, and therefore of Kubernetes, for an object that is too large to store.
 pub(crate) const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The store did not answer in time; a write may or may not have happened.
+    /// The store did not respond in time. A write may or may not have committed.
     #[error("the store did not answer in time: {0}")]
     StoreTimeout(String),
-    /// The store takes no value of this size.
+    /// The value is too large for the store.
     #[error("{TOO_LARGE}")]
     TooLarge,
-    /// The store refused.
+    /// The store rejected the request.
     #[error("the store refused: {:?}: {}", .0.code(), .0.message())]
     Refused(#[source] Box<tonic::Status>),
-    /// A server of the store has no usable address.
+    /// A store server's address is invalid.
     #[error("--etcd-servers {url}: {source}")]
     Server {
-        /// As it was given.
+        /// The configured URL.
         url: String,
-        /// Why not.
+        /// The underlying error.
         source: tonic::transport::Error,
     },
     /// The store ended a watch with an error.
     #[error("the store's watch broke: {0}")]
     Watch(#[source] Box<tonic::Status>),
-    /// The store cancelled a watch, and said why.
+    /// The store cancelled a watch for this reason.
     #[error("the store cancelled the watch: {0}")]
     WatchCancelled(String),
-    /// The store ended a watch without a word.
+    /// The store ended a watch without a reason.
     #[error("the store's watch ended")]
     WatchEnded,
-    /// A transaction failed whose comparisons hold.
+    /// A transaction failed although its comparisons hold.
     #[error("a transaction failed without a reason")]
     Unexplained,
     /// The bus can't be used.
     #[error("the bus: {0}")]
     Bus(#[from] trireme_bus::Error),
-    /// The revision that was asked for is no longer kept.
+    /// The requested revision has been compacted.
     #[error("the required revision has been compacted")]
     Compacted,
-    /// The revision that was asked for is not there yet.
+    /// The requested revision does not exist yet.
     #[error("the required revision is a future revision")]
     Future,
-    /// The store has no room left.
+    /// The store is out of space.
     #[error("the store's space is exceeded")]
     NoSpace,
-    /// A stored value can't be read, or one to be stored not be sealed.
+    /// A stored value cannot be read, or a value to be stored cannot be encrypted.
     #[error("stored value of {key}: {source}")]
     Value {
         /// The key.
         key: String,
-        /// Why.
+        /// The underlying error.
         source: ValueError,
     },
-    /// What a read would have to show could not be read when it came.
+    /// A read would include an object that was unreadable when the cache received it.
     #[error("stored value of {key}: {why}")]
     Unreadable {
         /// The key.
         key: String,
-        /// Why, as it was told then.
+        /// The error reported at that time.
         why: String,
     },
-    /// A file of the configuration can't be read.
+    /// A configuration file cannot be read.
     #[error("{path}: {source}", path = path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// A file of the configuration does not hold what it should.
+    /// A configuration file is invalid.
     #[error("{path}: {why}", path = path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// A flag can't be used.
+    /// A flag is invalid.
     #[error("{0}")]
     Flag(String),
     /// The registry lacks a kind that the server itself needs.
     #[error("the kind of {0} is missing")]
     Kind(String),
-    /// Kubelets can't be spoken to.
+    /// The kubelet client cannot be set up.
     #[error("TLS towards kubelets: {0}")]
     Kubelets(#[source] trireme_service::Error),
-    /// The machine, or what the harness needs of it, isn't as it should be.
+    /// An error from the host or the service harness.
     #[error(transparent)]
     Service(#[from] trireme_service::Error),
     /// A part of the server has stopped.
@@ -103,47 +103,47 @@ pub(crate) enum Error {
 /// What is wrong with a stored value.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ValueError {
-    /// It is no JSON.
+    /// It is not valid JSON.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    /// It nests deeper than objects do here: a stock API server wrote it.
+    /// It exceeds this server's nesting limit, so an upstream API server wrote it.
     #[error("exceeded max depth")]
     TooDeep,
-    /// It is no protobuf.
+    /// It is not valid protobuf.
     #[error(transparent)]
     Protobuf(#[from] trireme_machinery::Error),
-    /// It is of another kind than its key says.
+    /// Its kind does not match its key.
     #[error("it is a {kind} of {api_version}")]
     Kind {
         /// Its kind.
         kind: String,
-        /// The version of it.
+        /// Its API version.
         api_version: String,
     },
-    /// It does not fit its kind.
+    /// It does not match its kind's schema.
     #[error("{0}")]
     Misfit(#[source] Box<Status>),
-    /// It is sealed, and nobody can open it.
+    /// It is encrypted, and no provider can decrypt it.
     #[error("it is sealed with a key that is not configured")]
     Sealed,
-    /// It should be sealed, and is not.
+    /// It should be encrypted, but is not.
     #[error("no matching prefix found: it is not sealed, and identity is not among the providers")]
     Plain,
-    /// It is sealed with a key that the KMS plugin has not told.
+    /// It is encrypted with a key that the KMS plugin has not provided.
     #[error("failed to decrypt DEK: the KMS plugin has not told it")]
     Locked,
-    /// What a KMS plugin keeps from being sealed or opened.
+    /// A KMS plugin error prevents encryption or decryption.
     #[error("{0}")]
     Kms(String),
-    /// It can't be sealed.
+    /// It cannot be encrypted.
     #[error("it can't be sealed")]
-    Undecryptable,
+    Unencryptable,
 }
 
 // === impl Error ===
 
 impl Error {
-    /// What a client is told.
+    /// The Status returned to the client.
     pub(crate) fn status(&self) -> Status {
         match self {
             Self::StoreTimeout(why) => {
@@ -157,7 +157,7 @@ impl Error {
     }
 }
 
-/// What a client is told whose time is over.
+/// The Status for a request that timed out.
 pub(crate) fn overdue() -> Status {
     Status::timeout("request did not complete within requested timeout - context deadline exceeded", 0)
 }

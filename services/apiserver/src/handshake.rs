@@ -16,7 +16,7 @@ use x509_parser::extensions::GeneralName;
 use crate::config::{Config, ListenerArgs};
 use crate::error::Error;
 
-/// Go's names of the ciphers of TLS 1.2 and 1.3. Those that are not safe any more are no error, and never offered.
+/// Go's names for the TLS 1.2 and 1.3 cipher suites. Insecure ones are accepted in flags but never offered.
 const CIPHERS: [&str; 27] = [
     "TLS_AES_128_GCM_SHA256",
     "TLS_AES_256_GCM_SHA384",
@@ -47,14 +47,14 @@ const CIPHERS: [&str; 27] = [
     "TLS_RSA_WITH_RC4_128_SHA",
 ];
 
-/// What the flags say about handshakes.
+/// The TLS handshake settings from the flags.
 pub(crate) struct Handshake {
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     certificates: Arc<Certificates>,
 }
 
-/// The certificates by who asks for them.
+/// The serving certificates, selected by SNI.
 #[derive(Debug)]
 struct Certificates {
     own: Arc<dyn ResolvesServerCert>,
@@ -64,7 +64,7 @@ struct Certificates {
 // === impl Handshake ===
 
 impl Handshake {
-    /// From the flags. Certificates are read again when their files change.
+    /// Builds the settings from the flags. Certificates are reloaded when their files change.
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let (Some(cert), Some(key)) = (&config.tls_cert_file, &config.tls_private_key_file) else {
             let why = "--tls-cert-file and --tls-private-key-file are needed (`trireme pki` makes them)";
@@ -82,13 +82,13 @@ impl Handshake {
         })
     }
 
-    /// The configuration of a door that offers these protocols.
+    /// Returns the TLS configuration of a listener that offers these ALPN protocols.
     pub(crate) fn server(&self, alpn: &[&str]) -> Result<Arc<ServerConfig>, Error> {
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
             .map_err(|why| Error::Flag(format!("--tls-cipher-suites, --tls-curve-preferences: {why}")))?;
         let mut config = builder
-            // Whoever answers judges the client.
+            // The client certificate is verified later, during authentication.
             .with_client_cert_verifier(tls::any_client())
             .with_cert_resolver(self.certificates.clone());
         config.alpn_protocols = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
@@ -96,7 +96,7 @@ impl Handshake {
     }
 }
 
-/// The process's cryptography, as far as the flags want it.
+/// The process's crypto provider, restricted by the flags.
 fn provider(listeners: &ListenerArgs) -> Result<CryptoProvider, Error> {
     let mut provider = (*tls::provider()).clone();
     let ciphers = &listeners.tls_cipher_suites;
@@ -106,7 +106,7 @@ fn provider(listeners: &ListenerArgs) -> Result<CryptoProvider, Error> {
     if !ciphers.is_empty() {
         provider.cipher_suites.retain(|suite| {
             let name = suite.suite().as_str().unwrap_or_default();
-            // Some had a shorter name once.
+            // Some suites also have an older, shorter name.
             let is_named = |wanted: &String| *wanted == name || Some(wanted.as_str()) == name.strip_suffix("_SHA256");
             suite.tls13().is_some() || ciphers.iter().any(is_named)
         });
@@ -123,7 +123,8 @@ fn resolver(cert: &Path, key: &Path) -> Result<Arc<dyn ResolvesServerCert>, Erro
     Ok(tls::server_config(&identity, &ClientAuth::None, &[])?.cert_resolver.clone())
 }
 
-/// The certificates that have names. One for a name that was given goes before one that has it itself, and the first before later ones.
+/// The SNI certificates by name. An explicitly given name takes precedence over a name in a certificate, and an earlier
+/// certificate over a later one.
 fn named(listeners: &ListenerArgs) -> Result<HashMap<String, Arc<dyn ResolvesServerCert>>, Error> {
     let mut named = HashMap::new();
     let pairs = || listeners.tls_sni_cert_key.iter().rev();
@@ -177,7 +178,7 @@ mod tests {
 
     use super::*;
 
-    /// Certificates for these names, in files that bear them.
+    /// Writes certificates for these names to files named after them.
     fn files(names: &[&str]) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         for name in names {
@@ -188,7 +189,7 @@ mod tests {
         dir
     }
 
-    /// A server that shows the certificate for `own`. In flags `@x` stands for the files of `x`.
+    /// A server whose default certificate is for `own`. In flags, `@x` expands to the files of `x`.
     fn handshake(dir: &tempfile::TempDir, flags: &[&str]) -> Result<Handshake, String> {
         let file = |name: &str| dir.path().join(name).display().to_string();
         let pair = |name: &str| format!("{},{}", file(&format!("{name}.crt")), file(&format!("{name}.key")));
@@ -208,7 +209,7 @@ mod tests {
         Handshake::new(&Config::try_parse_from(all).unwrap()).map_err(|error| error.to_string())
     }
 
-    /// What a client that speaks one version gets when it asks for a name: the cipher and the names of the certificate.
+    /// Connects with one TLS version and a server name. Returns the cipher suite and the certificate's names.
     async fn shaken(
         server: &Handshake,
         spoken: &'static SupportedProtocolVersion,
@@ -247,7 +248,7 @@ mod tests {
         assert!(shaken(&new, &version::TLS12, "own").await.is_none());
         assert_eq!(shaken(&new, &version::TLS13, "own").await.unwrap().0, ProtocolVersion::TLSv1_3);
 
-        // The keys here are of elliptic curves.
+        // These tests use elliptic curve keys.
         for (name, cipher) in [
             ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256),
             ("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305", CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256),
@@ -263,7 +264,7 @@ mod tests {
         assert!(handshake(&dir, &["--tls-curve-preferences=7"]).unwrap().server(&["h2"]).is_err());
     }
 
-    /// After upstream's `TestServerRunWithSNI`.
+    /// Based on upstream's `TestServerRunWithSNI`.
     #[tokio::test]
     async fn who_asks_for_a_name_gets_its_certificate() {
         let dir = files(&["own", "a.example.com", "other"]);

@@ -79,7 +79,7 @@ pub use config::Config;
 pub use entry::main;
 pub use server::run;
 
-// What fuzzing feeds.
+// The input types for fuzzing.
 pub use contract::{Context, Request, RequestInfo, UserInfo};
 pub use input::decode::body as decode_body;
 pub use pipeline::apply_patch;

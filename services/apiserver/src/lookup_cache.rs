@@ -10,20 +10,20 @@ use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
-/// What stands for a question that may be long: whoever asks chooses how long.
+/// A fixed-size digest of a key whose length the client controls.
 pub(crate) type Digest = [u8; 32];
 
-/// What was answered to which question. If that is too much, the half goes that nobody wanted for longest.
+/// Caches lookup results by key. When it is full, the least recently used half is evicted.
 pub(crate) struct LookupCache<T, K = String> {
     most: usize,
-    /// Counts what is wanted, to tell what nobody wanted for longest.
+    /// An access counter, for finding the least recently used entries.
     wanted: AtomicU64,
     known: RwLock<HashMap<K, Known<T>>>,
 }
 
 struct Known<T> {
     answer: T,
-    /// When it no longer counts; None if only room ends it.
+    /// When the entry expires; `None` if only eviction removes it.
     until: Option<Instant>,
     used: AtomicU64,
 }
@@ -31,13 +31,13 @@ struct Known<T> {
 // === impl Memory ===
 
 impl<T: Clone, K: Eq + Hash> LookupCache<T, K> {
-    /// Remembers so many answers.
+    /// Creates a cache for at most `most` entries.
     #[must_use]
     pub(crate) fn new(most: usize) -> Self {
         Self { most, wanted: AtomicU64::new(0), known: RwLock::default() }
     }
 
-    /// The answer to a question, if there is one that counts still.
+    /// Returns the cached value for a key, unless it has expired.
     pub(crate) fn get<Q>(&self, question: &Q) -> Option<T>
     where
         K: Borrow<Q>,
@@ -49,7 +49,7 @@ impl<T: Clone, K: Eq + Hash> LookupCache<T, K> {
         Some(known.answer.clone())
     }
 
-    /// Remembers an answer for so long.
+    /// Caches a value for `life`.
     pub(crate) fn put(&self, question: K, answer: T, life: Duration) {
         let until = Instant::now().checked_add(life).filter(|_| !life.is_zero());
         if until.is_some() {
@@ -57,7 +57,7 @@ impl<T: Clone, K: Eq + Hash> LookupCache<T, K> {
         }
     }
 
-    /// Remembers an answer that stays right.
+    /// Caches a value that never expires.
     pub(crate) fn keep(&self, question: K, answer: T) {
         self.insert(question, answer, None);
     }
@@ -66,7 +66,7 @@ impl<T: Clone, K: Eq + Hash> LookupCache<T, K> {
         let mut known = self.known.write();
         if known.len() >= self.most && !known.contains_key(&question) {
             known.retain(|_, known| known.counts());
-            // Not one alone: all have to be looked at for it, and the next may come at once.
+            // Evict many entries at once: eviction scans all of them, and the next insert may follow immediately.
             if known.len() >= self.most {
                 let mut uses: Vec<u64> = known.values().map(Known::last).collect();
                 uses.sort_unstable();
@@ -82,7 +82,7 @@ impl<T: Clone, K: Eq + Hash> LookupCache<T, K> {
         self.wanted.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// How many answers there are.
+    /// The number of entries.
     #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
         self.known.read().len()
@@ -101,7 +101,7 @@ impl<T> Known<T> {
     }
 }
 
-/// What stands for this question.
+/// Returns the digest of a key.
 pub(crate) fn digest(question: &str) -> Digest {
     Sha256::digest(question).into()
 }

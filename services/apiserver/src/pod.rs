@@ -4,13 +4,13 @@ use serde_json::Value;
 use trireme_machinery::meta;
 pub(crate) use trireme_machinery::tree::items;
 
-/// Whether the Pod stands for a static one on a node.
+/// Whether the Pod mirrors a static Pod.
 #[must_use]
 pub(crate) fn is_mirror(pod: &Value) -> bool {
     meta::annotation(pod, meta::MIRROR).is_some()
 }
 
-/// The way to the Pod in an object that is one or makes some: to what holds its `metadata` and its `spec`.
+/// The path to the Pod or Pod template in an object, that is, to the parent of its `metadata` and `spec`.
 #[must_use]
 pub(crate) fn way(group: &str, plural: &str) -> Option<&'static [&'static str]> {
     match (group, plural) {
@@ -32,7 +32,7 @@ pub(crate) fn containers(spec: &Value) -> impl Iterator<Item = (&'static str, &V
     CONTAINERS.into_iter().flat_map(move |list| items(&spec[list]).map(move |container| (list, container)))
 }
 
-/// The value of a string field, or nothing.
+/// The value of a string field, or an empty string.
 #[must_use]
 pub(crate) fn text<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap_or_default()
@@ -62,7 +62,7 @@ pub(crate) fn config_map_names(spec: &Value) -> impl Iterator<Item = &str> {
     of_environment.chain(of_volumes).filter_map(|reference| reference["name"].as_str())
 }
 
-/// A volume, and what is projected into it.
+/// A volume and its projected sources.
 pub(crate) fn sources(volume: &Value) -> impl Iterator<Item = &Value> {
     std::iter::once(volume).chain(items(&volume["projected"]["sources"]))
 }

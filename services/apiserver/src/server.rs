@@ -31,12 +31,12 @@ use crate::storage::{Client, Encryption, compactor, follow};
 use crate::webhooks::Clients;
 use crate::{assembly, checks, grpc, rest};
 
-/// Steps of the feed that may wait for the cache.
+/// The maximum number of feed messages queued for the cache.
 const FEED: usize = 1024;
-/// How many connections may wait to be accepted.
+/// The listen backlog.
 const BACKLOG: u32 = 4096;
 
-/// Runs the API server until it is told to stop, and for as long after that as its flags say.
+/// Runs the API server until shutdown is requested, and then for the delay that its flags specify.
 pub async fn run(config: Config, service: trireme_service::Context) -> anyhow::Result<()> {
     config.check()?;
     let (asked, leaving) = (service.shutdown.clone(), Draining::default());
@@ -48,7 +48,7 @@ pub async fn run(config: Config, service: trireme_service::Context) -> anyhow::R
     lasting.end().await.and(served)
 }
 
-/// Serves until `service` is told to end. `asked` is cancelled when the process is, which may be earlier.
+/// Serves until `service` shuts down. `asked` is cancelled when the process is asked to stop, which may be earlier.
 async fn serve(
     config: Config,
     service: trireme_service::Context,
@@ -65,7 +65,7 @@ async fn serve(
     let root: Arc<str> = config.etcd_prefix.trim_end_matches('/').into();
     let tasks = &service.tasks;
     for kms in sealing.plugins() {
-        // Once before anything is read or written; a plugin that comes later is found then.
+        // Check once before any read or write. A plugin that starts later is detected later.
         kms.check().await;
         let kms = kms.clone();
         tasks.supervise(format!("KMS plugin {}", kms.name()), move || kms.clone().keep());
@@ -81,7 +81,7 @@ async fn serve(
     let compact = (client.clone(), config.etcd_compaction_interval);
     tasks.supervise("compactor", move || compactor::run(compact.0.clone(), compact.1));
 
-    // Audit events are taken until both doors are closed.
+    // Audit events are accepted until both listeners have closed.
     let audited = CancellationToken::new();
     let listeners = Arc::new(audited.clone().drop_guard());
     let reader = CacheReader { cache: cache.clone(), root: root.clone() };
@@ -111,7 +111,7 @@ async fn serve(
     let resources = tokio::net::TcpListener::bind(config.resources_address())
         .await
         .with_context(|| format!("--resources-port: cannot listen at {}", config.resources_address()))?;
-    // Port 0: the system chose one, and that is where others have to come.
+    // With port 0 the system chose the port, and clients must use that one.
     let secure_port = listener.local_addr()?.port();
     let config = Arc::new(Config { secure_port, ..(*config).clone() });
     checks::install(&service.health, tasks, &client, &engine, &config);
@@ -144,13 +144,13 @@ async fn serve(
         ended = door.running => ended.context("the HTTPS door failed"),
         () = async move {
             shutdown.cancelled().await;
-            // Watches have no end of their own: the door waits for the others and closes.
+            // Watches never end by themselves, so the listener waits for the other requests and then closes.
             handle.stop(true).await;
         } => Ok(()),
     }
 }
 
-/// Has the cache fed: out of the bus if there is one, else out of the store's own Watch alone.
+/// Feeds the cache from the bus if there is one, or else from the store's Watch alone.
 async fn follow_store(
     config: &Config,
     tasks: &Tasks,
@@ -170,7 +170,7 @@ async fn follow_store(
     Ok(())
 }
 
-/// How requests are limited; and by whom that is kept up, if it follows objects.
+/// Returns the request limits, and their controller if API objects configure them.
 fn limits(config: &Config) -> (Limits, Option<Controller>) {
     if config.enable_priority_and_fairness {
         let (control, keeper) = Controller::new(config.inflight());
@@ -179,7 +179,7 @@ fn limits(config: &Config) -> (Limits, Option<Controller>) {
     (Limits::Plain(Pools::new(config.max_requests_inflight, config.max_mutating_requests_inflight)), None)
 }
 
-/// Listens for the HTTPS door, maybe beside others at the same port.
+/// Binds the HTTPS listener, optionally sharing its port with other servers.
 fn listen(address: SocketAddr, shares: bool) -> std::io::Result<TcpListener> {
     if !shares {
         let listener = TcpListener::bind(address)?;

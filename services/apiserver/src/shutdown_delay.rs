@@ -10,19 +10,19 @@ use trireme_service::tasks::{OnPanic, Tasks};
 use crate::config::Config;
 use crate::rest::Draining;
 
-/// How long tasks have to end after the server.
+/// How long tasks have to exit after the server.
 const LAST_TASKS: Duration = Duration::from_secs(5);
 
-/// The surroundings of such a server. Only `/readyz` knows at once that the process is to end.
+/// The context of a server with a shutdown delay. Only `/readyz` reflects a termination signal immediately.
 pub(crate) struct ShutdownDelay {
-    /// What the server runs in.
+    /// The context that the server runs in.
     pub(crate) service: Context,
 }
 
 // === impl Lasting ===
 
 impl ShutdownDelay {
-    /// Out of the process's own surroundings.
+    /// Derives the context from the process's own.
     pub(crate) fn new(process: &Context, config: &Config, leaving: Draining) -> Self {
         let shutdown = CancellationToken::new();
         let (asked, ended) = (process.shutdown.clone(), shutdown.clone());
@@ -47,7 +47,7 @@ impl ShutdownDelay {
         Self { service: Context { shutdown, tasks, ..process.clone() } }
     }
 
-    /// Ends what the server has left, once it has returned.
+    /// Stops the server's remaining tasks after it has returned.
     pub(crate) async fn end(self) -> anyhow::Result<()> {
         let Context { shutdown, tasks, .. } = self.service;
         shutdown.cancel();

@@ -1,4 +1,4 @@
-//! API servers beside this one.
+//! Aggregated API servers.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -20,15 +20,15 @@ use crate::harness::Cluster;
 const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const SERVICE: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha1.wardle.example.com";
 const GROUP: &str = "/apis/wardle.example.com/v1alpha1";
-/// A version that the server's own OpenAPI documents don't know.
+/// A version that is missing from the server's own OpenAPI documents.
 const OLDER: &str = "/apis/wardle.example.com/v1";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-/// Who showed a certificate on a connection.
+/// The identity in a connection's client certificate.
 #[derive(Clone)]
 struct Shown(String);
 
-/// An API server with one resource, which knows no more than those of Kubernetes 1.17 did.
+/// An API server with one resource and only the features of Kubernetes 1.17.
 async fn wardle(http: HttpRequest, body: Bytes) -> HttpResponse {
     let flunders = format!("{GROUP}/namespaces/a/flunders");
     let answer = match http.path() {
@@ -67,7 +67,7 @@ async fn wardle(http: HttpRequest, body: Bytes) -> HttpResponse {
     HttpResponse::Ok().json(answer)
 }
 
-/// Serves it at a port, with a certificate for the name of its Service.
+/// Serves it on a port, with a certificate for its Service's name.
 fn serve(dir: &Path, front_proxies: Authorities) -> (u16, Vec<u8>, ServerHandle) {
     let pki = Pki::open(&dir.join("wardle")).unwrap();
     let identity = Identity {
@@ -105,13 +105,13 @@ fn serve(dir: &Path, front_proxies: Authorities) -> (u16, Vec<u8>, ServerHandle)
 async fn condition(cluster: &Cluster, reason: &str) -> Value {
     let look = async || {
         let found = cluster.get(SERVICE).await.json();
-        // There is none before somebody has looked.
+        // There is no condition before the first availability check.
         Some(found["status"]["conditions"][0].clone()).filter(|condition| condition["reason"] == reason)
     };
     cluster.found(reason, look).await
 }
 
-/// The group's version in the aggregated document.
+/// The group's version in the aggregated discovery document.
 async fn listed(cluster: &Cluster, freshness: &str) -> Value {
     let look = async || {
         let list = cluster.send("GET", "/apis", &[("accept", AGGREGATED)], "").await.json();
@@ -206,7 +206,7 @@ async fn another_server_answers_for_its_group() {
     assert!(swagger["paths"][&flunders].is_object() && swagger["definitions"]["Flunder"].is_object());
     assert!(swagger["definitions"].get("Unused").is_none());
 
-    // A request that is passed on has its seat, beside the one that asks for the figures.
+    // A proxied request holds a seat, in addition to the metrics request.
     let slow = format!("{flunders}?slow=true");
     let two = async || {
         let page = cluster.get("/metrics").await.text;
@@ -220,7 +220,7 @@ async fn another_server_answers_for_its_group() {
     }
 
     tokio::time::timeout(Duration::from_secs(10), server.stop(false)).await.unwrap();
-    // Something that changes has it asked at once.
+    // A change triggers an immediate check.
     cluster.merge(SERVICE, &json!({"spec": {"versionPriority": 400}})).await;
     condition(&cluster, "FailedDiscoveryCheck").await;
     assert_eq!(listed(&cluster, "Stale").await["resources"][0]["resource"], "flunders");

@@ -1,4 +1,4 @@
-//! What `--audit-policy-file` leaves of requests in the audit log.
+//! What `--audit-policy-file` records of requests in the audit log.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ rules:
 - {level: Metadata, omitStages: [RequestReceived], resources: [{resources: [configmaps]}]}
 ";
 
-/// The events of a request by their stages.
+/// A request's events, by stage.
 fn events(log: &Path, id: &str) -> Vec<(String, Value)> {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -63,7 +63,7 @@ async fn a_policy_says_what_is_recorded() {
     cluster.send("GET", &format!("{maps}?watch=1&timeoutSeconds=1"), &[("audit-id", "watched")], "").await;
     let watched = stages("watched", &["ResponseStarted", "ResponseComplete"]).await;
     assert_eq!(watched[1].1["responseStatus"]["code"], 200);
-    // It came before all the others.
+    // This request preceded all the others, so its events would have been written by now.
     assert!(events(&log, "secret").is_empty());
 }
 
@@ -85,7 +85,7 @@ async fn a_webhook_has_an_event_before_its_answer_goes_out() {
     assert_eq!((&lists[0]["kind"], &lists[0]["apiVersion"]), (&json!("EventList"), &json!("audit.k8s.io/v1")));
 }
 
-/// What he asked for may be done for all that.
+/// The request may take effect even though the client disconnected.
 #[tokio::test]
 async fn who_does_not_wait_for_the_answer_is_recorded() {
     let dir = tempfile::tempdir().unwrap();

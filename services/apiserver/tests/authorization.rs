@@ -1,4 +1,4 @@
-//! Who may do what: authorizers that `--authorization-config` names, and what RBAC lets nobody grant.
+//! Authorization: the authorizers in `--authorization-config`, and RBAC escalation prevention.
 
 use serde_json::{Value, json};
 
@@ -52,7 +52,7 @@ async fn a_webhook_decides_with_others_as_the_file_says() {
     assert!(reviews.iter().all(|review| review["spec"]["user"] == "alice"), "{reviews:?}");
     let asked = json!({"namespace": "a", "verb": "list", "version": "v1", "resource": "configmaps"});
     assert_eq!(reviews[0]["spec"]["resourceAttributes"], asked);
-    // What it said counts for others who ask it, too.
+    // The webhook's decision also applies to access reviews.
     let question = json!({"user": "alice", "groups": ["system:authenticated"], "resourceAttributes": asked});
     let review = cluster.post("/apis/authorization.k8s.io/v1/subjectaccessreviews", &json!({"spec": question})).await;
     assert_eq!(review.json()["status"], json!({"allowed": true, "reason": "so it is"}));
@@ -64,7 +64,7 @@ async fn a_webhook_decides_with_others_as_the_file_says() {
     cluster.found("the new authorizers", may).await;
 }
 
-/// A webhook that may fail does so at the deadline, and the client chooses that: upstream's request ends with it.
+/// A fail-open webhook times out at the deadline, which the client chooses. Upstream ends the request at that point.
 #[tokio::test]
 async fn nobody_outwaits_an_authorizer() {
     let mut cluster = Cluster::new();
@@ -101,7 +101,8 @@ async fn a_file_that_is_wrong_is_refused_at_start() {
     assert!(!in_order && log.contains("at least one authorization mode must be defined"), "{log}");
 }
 
-/// As kube-apiserver 1.37.2 answers: a Role may not name URLs at all, but that is said only to who holds them.
+/// As in kube-apiserver 1.37.2: a Role may not name URLs at all, but only a user who holds those permissions gets that
+/// error.
 #[tokio::test]
 async fn escalation_is_refused_before_a_role_is_validated() {
     let cluster = Cluster::start().await;

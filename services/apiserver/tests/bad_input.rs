@@ -1,4 +1,4 @@
-//! What bad input gets, and that the server stays up.
+//! Responses to bad input, and that the server survives it.
 
 use std::time::{Duration, Instant};
 
@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::harness::Cluster;
 
-/// How long the worst body may keep the server busy, however slow the machine is: what compares all with all takes minutes.
+/// The time limit for the worst body, even on a slow machine. A quadratic algorithm would take minutes.
 const SOON: Duration = Duration::from_secs(50);
-/// How much memory the worst body may take, in MiB.
+/// The memory limit for the worst body, in MiB.
 const ROOM: u64 = 512;
 
 #[tokio::test]
@@ -63,7 +63,7 @@ async fn broken_requests_are_refused_in_kubernetes_words() {
     assert_eq!(cluster.get(&maps).await.status, 200);
 }
 
-/// What is unknown is told as it stands in the text, as upstream's decoder comes by it.
+/// Unknown fields are reported in document order, as upstream's decoder finds them.
 #[tokio::test]
 async fn complaints_follow_the_text() {
     let cluster = Cluster::start().await;
@@ -78,13 +78,13 @@ async fn complaints_follow_the_text() {
     let patch = r#"{"z":1,"metadata":{"y":1,"b":1},"a":1}"#;
     let merge = [("content-type", "application/merge-patch+json")];
     let strict = cluster.send("PATCH", &format!("{maps}/x?fieldValidation=Strict"), &merge, patch).await;
-    // A patched object is written with sorted keys wherever the patch went.
+    // A patched object is encoded with sorted keys wherever the patch applied.
     let told = "strict decoding error: unknown field \"a\", unknown field \"metadata.b\", unknown field \"metadata.y\", \
                 unknown field \"z\"";
     assert!(strict.message().ends_with(told), "{}", strict.text);
 }
 
-/// Nothing is cut off in silence: what nests too deep to be kept is refused, unless it is in a field that is dropped.
+/// Nothing is silently truncated. A value that nests too deeply to store is rejected, unless it is in a dropped field.
 #[tokio::test]
 async fn what_nests_too_deep_to_be_kept_is_refused() {
     let cluster = Cluster::start().await;
@@ -102,7 +102,7 @@ async fn what_nests_too_deep_to_be_kept_is_refused() {
     assert_eq!((refused.status, refused.reason().as_str()), (400, "BadRequest"), "{}", refused.text);
     assert!(refused.message().contains("exceeded max depth"), "{}", refused.text);
 
-    // Nor can operations build what a body can't.
+    // Patch operations cannot build deeper nesting than a body can.
     let add = |n: usize| {
         let path = format!("/data{}", "/a".repeat(800 * n + 1));
         format!("{{\"op\":\"add\",\"path\":\"{path}\",\"value\":{}}}", nested(800))
@@ -126,7 +126,8 @@ async fn who_is_not_known_or_not_allowed_is_told_so() {
     assert!(impersonated.message().contains("User \"bob\" cannot list resource \"pods\""), "{}", impersonated.text);
 }
 
-/// Small bodies that unfold, and large ones that say little: each is refused in Kubernetes' words, soon and cheaply.
+/// Small bodies that expand, and large ones with little content. Each is rejected quickly and cheaply, with Kubernetes'
+/// message.
 #[tokio::test]
 async fn bombs_do_not_go_off() {
     let cluster = Cluster::start().await;
@@ -206,14 +207,14 @@ async fn bombs_do_not_go_off() {
         assert!((found.0, &*found.1) == (status, reason) && found.2.starts_with(&told), "{told}: {found:?}");
         assert!(began.elapsed() < SOON, "{told}: {:?}", began.elapsed());
     }
-    // Of JSON, Go's decoder replaces what is no UTF-8.
+    // Go's JSON decoder replaces invalid UTF-8.
     let odd = cluster.send("POST", &maps, &[], b"{\"metadata\":{\"name\":\"odd\"},\"data\":{\"k\":\"a\xffb\"}}").await;
     assert_eq!((odd.status, &odd.json()["data"]["k"]), (201, &json!("a\u{fffd}b")), "{}", odd.text);
     let peak = cluster.peak();
     assert!(peak < idle + ROOM, "{idle} MiB became {peak} MiB");
 }
 
-/// Nobody holds the server up with a long list.
+/// A long list cannot stall the server.
 #[tokio::test]
 async fn long_lists_are_judged_soon() {
     let cluster = Cluster::start().await;
@@ -223,7 +224,7 @@ async fn long_lists_are_judged_soon() {
     let container = json!({"name": "c", "image": "i"});
     let made = cluster.post(pods, &json!({"metadata": {"name": "p"}, "spec": {"containers": [container]}})).await;
     assert_eq!(made.status, 201, "{}", made.text);
-    // Where each item is compared with all others, so many take minutes.
+    // With a quadratic algorithm, this many items would take minutes.
     let list = |item: &dyn Fn(usize) -> String| {
         let (mut items, mut length) = (Vec::new(), 0);
         while length < 1_000_000 {
@@ -281,7 +282,7 @@ async fn a_header_that_is_repeated_to_megabytes_is_not_looked_at() {
     assert_eq!(answer.status(), 431);
 }
 
-/// Everybody may ask this.
+/// Any user may send this request.
 #[tokio::test]
 async fn empty_items_without_number_are_not_filled_in() {
     let cluster = Cluster::start().await;

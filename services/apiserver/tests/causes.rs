@@ -1,4 +1,4 @@
-//! The trace context of a write, beside its version.
+//! The trace context stored with a write's revision.
 
 use serde_json::json;
 use trireme_proto::etcdserverpb::RangeRequest;
@@ -76,8 +76,8 @@ async fn neither_heartbeats_nor_most_reads_are_traced() {
     for _ in 0..30 {
         traced += usize::from(read(&[]).await.is_some());
     }
-    // One in a hundred is: as many as ten of these never.
+    // One in a hundred is sampled, so ten of these practically never are.
     assert!(traced < 10, "{traced}");
-    // Whose trace is recorded, all of it is.
+    // A request that belongs to a sampled trace is always traced.
     assert_eq!(read(&[("traceparent", TRACE)]).await.as_deref(), Some(trace(TRACE)));
 }

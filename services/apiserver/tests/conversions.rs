@@ -1,4 +1,4 @@
-//! Custom resources in several versions, between which a webhook converts.
+//! Custom resources with several versions and a conversion webhook.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::ownership::{applied, conflict, managers};
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const NAME: &str = "endpoints.stable.example.com";
 
-/// The definition of the conformance tests: `hostPort` in v1 is `host` and `port` in v2. Each can be selected by.
+/// The definition from the conformance tests: `hostPort` in v1 is `host` and `port` in v2. All are selectable fields.
 fn definition(hook: &Hook, stored: &str) -> Value {
     let version = |name: &str, fields: &[&str]| {
         let properties: serde_json::Map<String, Value> =
@@ -32,7 +32,7 @@ fn definition(hook: &Hook, stored: &str) -> Value {
     })
 }
 
-/// What the conformance tests' webhook does.
+/// The conversion that the conformance tests' webhook performs.
 fn convert(_: &str, request: &Value) -> Option<Value> {
     let to = &request["desiredAPIVersion"];
     let convert = |object: &Value| {
@@ -58,7 +58,7 @@ fn at(version: &str) -> String {
     format!("/apis/stable.example.com/{version}/namespaces/a/endpoints")
 }
 
-/// Of an object in v2.
+/// The parts of a v2 object.
 fn parts(object: &Value) -> (&Value, &Value, &Value) {
     (&object["apiVersion"], &object["host"], &object["port"])
 }
@@ -81,7 +81,7 @@ async fn every_version_shows_every_object_whatever_it_is_stored_as() {
     assert_eq!(read["hostPort"], Value::Null);
     assert_eq!(parts(&watch.next().await.unwrap()["object"]), second);
 
-    // What is there stays as it was stored when another version is.
+    // Existing objects keep their stored version when the storage version changes.
     let versions = &definition(&hook, "v2")["spec"]["versions"];
     let changed = cluster.merge(&format!("{DEFINITIONS}/{NAME}"), &json!({"spec": {"versions": versions}})).await;
     assert_eq!(changed.status, 200, "{}", changed.text);
@@ -94,7 +94,7 @@ async fn every_version_shows_every_object_whatever_it_is_stored_as() {
     let all: Vec<&Value> = list["items"].as_array().unwrap().iter().map(|item| &item["hostPort"]).collect();
     assert_eq!(all, ["localhost:8080", "localhost:8080"]);
 
-    // Until it is written, be it as it is.
+    // They are converted when they are next written, even without changes.
     let one = format!("{}/one", at("v1"));
     assert!(cluster.rewrite(&one).await && !cluster.rewrite(&one).await);
     let stored = cluster.stored("/registry/stable.example.com/endpoints/a/one").await;
@@ -142,7 +142,7 @@ async fn managers_of_different_versions_meet_through_the_webhook() {
     assert_eq!(managers(&updated.json()), ["new", "third"]);
 }
 
-/// The steps and what is expected are those of the conformance test "CustomResourceFieldSelectors".
+/// The steps and expectations are those of the conformance test "CustomResourceFieldSelectors".
 #[tokio::test]
 async fn fields_that_only_the_webhook_knows_are_selected_by() {
     let cluster = Cluster::start().await;
@@ -213,7 +213,7 @@ async fn all_who_want_one_version_share_a_conversion() {
         let hosts: Vec<Value> = judge.asked(path).iter().map(|request| request["object"]["host"].clone()).collect();
         assert_eq!(hosts, ["localhost"; 3], "{path}");
     }
-    // Once as it came, and once as it will be stored.
+    // One conversion for the object as received, and one for the version to store.
     assert_eq!(hook.asked("/crdconvert").len() - before, 2);
 }
 

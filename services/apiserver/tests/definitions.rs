@@ -11,7 +11,7 @@ pub(crate) const DEFINITION: &str =
     "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/crontabs.stable.example.com";
 pub(crate) const CRONTABS: &str = "/apis/stable.example.com/v1/namespaces/a/crontabs";
 
-/// The CronTab of the documentation of definitions; `replicas` is what is said of them.
+/// The CronTab from the CustomResourceDefinition documentation. `replicas` is the schema of that field.
 pub(crate) fn definition(replicas: &Value) -> Value {
     json!({
         "metadata": {"name": "crontabs.stable.example.com"},
@@ -35,7 +35,7 @@ pub(crate) async fn served(cluster: &Cluster) {
     cluster.found("the kind is served", || async { (cluster.get(CRONTABS).await.status == 200).then_some(()) }).await;
 }
 
-/// Defines CronTabs under another name; answers the path of the definition.
+/// Defines CronTabs under another name and returns the definition's path.
 async fn define_as(cluster: &Cluster, plural: &str, group: &str, kind: &str) -> String {
     let (mut definition, name) = (definition(&json!({"type": "integer"})), format!("{plural}.{group}"));
     definition["metadata"] = json!({"name": name, "annotations": {"api-approved.kubernetes.io": "unapproved"}});
@@ -83,7 +83,7 @@ async fn a_kind_lives_as_long_as_its_definition_and_its_objects_survive_a_restar
     assert_eq!(refused.status, 422, "{}", refused.text);
     assert!(refused.message().contains("spec.cronSpec in body should match"), "{}", refused.text);
 
-    // Whoever starts finds objects before it knows what they are.
+    // A starting server sees objects before it knows their definition.
     cluster.kill_api();
     cluster.start_api(&[]);
     cluster.ready().await;
@@ -91,14 +91,15 @@ async fn a_kind_lives_as_long_as_its_definition_and_its_objects_survive_a_restar
     let object = format!("{CRONTABS}/my-new-cron-object");
     assert_eq!(cluster.get(&object).await.json()["spec"], kept);
 
-    // What is changed holds for what is there.
+    // A changed definition applies to existing objects.
     let patch = definition(&json!({"type": "integer", "default": 1}));
     let changed = cluster.merge(DEFINITION, &json!({"spec": {"versions": patch["spec"]["versions"]}})).await;
     assert_eq!(changed.status, 200, "{}", changed.text);
     let replicas =
         || async { Some(cluster.get(&object).await.json()).filter(|object| object["spec"]["replicas"] == 1) };
     cluster.found("the new default", replicas).await;
-    // It changes how an object is read, not what is stored: what one definition leaves out, the next may have again.
+    // A definition affects how an object is read, not what is stored. A field that one definition prunes can reappear
+    // with the next.
     let mut narrow = definition(&json!({"type": "integer", "default": 2}));
     let version = &mut narrow["spec"]["versions"][0];
     let fields = version.pointer_mut("/schema/openAPIV3Schema/properties/spec/properties").unwrap();
@@ -114,7 +115,7 @@ async fn a_kind_lives_as_long_as_its_definition_and_its_objects_survive_a_restar
     assert_eq!(cluster.delete(DEFINITION).await.status, 200);
     gone(&cluster, DEFINITION).await;
     assert_eq!(cluster.get(CRONTABS).await.status, 404);
-    // Nothing is left for who defines it again.
+    // No objects remain when the kind is defined again.
     cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
     served(&cluster).await;
     assert_eq!(cluster.get(CRONTABS).await.json()["items"], json!([]));
@@ -136,7 +137,7 @@ async fn a_definition_waits_for_an_object_that_somebody_still_needs() {
     let deleted =
         || async { cluster.get(&object).await.json()["metadata"]["deletionTimestamp"].as_str().map(str::to_owned) };
     cluster.found("the object is to be deleted", deleted).await;
-    // Nothing new begins there.
+    // No new objects can be created.
     let new = json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "y"}});
     let apply = [("content-type", "application/apply-patch+yaml")];
     let applied = cluster.send("PATCH", &format!("{CRONTABS}/y?fieldManager=m"), &apply, new.to_string()).await;
@@ -202,7 +203,7 @@ async fn a_name_that_comes_free_goes_to_one_of_those_that_wait_for_it() {
     reaches(&cluster, &second, "NamesAccepted", "ListKindConflict").await;
     cluster.delete(&holder).await;
     reaches(&cluster, &first, "Established", "InitialNamesAccepted").await;
-    // When a later definition is settled, so is the second.
+    // Once a later definition is settled, the second one is too.
     let later = define_as(&cluster, "widgets", "example.com", "Widget").await;
     reaches(&cluster, &later, "Established", "InitialNamesAccepted").await;
     assert!(!conditions::holds(&cluster.get(&second).await.json(), "Established"));
@@ -272,7 +273,7 @@ async fn mistakes_about_a_status_are_refused() {
     assert!(refused.contains(r#"status.acceptedNames.plural: Invalid value: "a/b""#), "{refused}");
 }
 
-/// As kube-apiserver 1.37.2 answers.
+/// As kube-apiserver 1.37.2 responds.
 #[tokio::test]
 async fn a_null_is_dropped_from_what_is_created_and_refused_in_what_is_applied() {
     let cluster = Cluster::start().await;
@@ -287,7 +288,7 @@ async fn a_null_is_dropped_from_what_is_created_and_refused_in_what_is_applied()
     assert_eq!(cluster.post(CRONTABS, &object).await.status, 201);
 }
 
-/// Every replica would make the same of it, at every start.
+/// Every replica would expand the object in the same way, on every start.
 #[tokio::test]
 async fn a_new_default_does_not_blow_a_stored_object_up() {
     let cluster = Cluster::start().await;

@@ -1,4 +1,4 @@
-//! Grace, finalizers, preconditions, collections.
+//! Deletion: grace periods, finalizers, preconditions and collections.
 
 use serde_json::json;
 
@@ -52,7 +52,7 @@ async fn a_scheduled_pod_has_time_to_end() {
     let p = format!("{pods}/p");
     let marked = cluster.delete(&p).await;
     assert_eq!(marked.json()["metadata"]["deletionGracePeriodSeconds"], 30, "{}", marked.text);
-    // It can only become shorter.
+    // The grace period can only be shortened.
     let again = cluster.delete(&format!("{p}?gracePeriodSeconds=60")).await;
     assert_eq!(again.json()["metadata"]["deletionGracePeriodSeconds"], 30);
     assert_eq!(cluster.get(&p).await.status, 200);

@@ -1,4 +1,4 @@
-//! Who may do what to claims of devices. The words are those of upstream's `pkg/registry/resource/utils.go`.
+//! Authorization of writes to ResourceClaims. The messages are those of upstream's `pkg/registry/resource/utils.go`.
 
 use serde_json::{Value, json};
 

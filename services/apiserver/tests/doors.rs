@@ -1,4 +1,4 @@
-//! The gRPC door: the same objects, with their revisions and causes.
+//! The gRPC endpoint: the same objects, with their revisions and causes.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn maps(verb: &str, name: &str) -> Request {
     }
 }
 
-/// What the REST door shows, as this one shows it.
+/// Converts an object from the REST endpoint to the form that gRPC returns.
 fn unmanaged(mut object: Value) -> Value {
     assert!(object["metadata"].as_object_mut().unwrap().remove("managedFields").is_some());
     object
@@ -144,9 +144,9 @@ async fn a_writer_that_lost_its_claim_is_refused() {
         ..maps("create", "")
     };
     door.r#do(write("one", "claim-0", epoch)).await.unwrap();
-    // A claim that must not be there, and is not.
+    // A shard lease that is required to be absent, and is.
     door.r#do(write("two", "claim-1", 0)).await.unwrap();
-    // The claim moves.
+    // The shard lease changes hands.
     cluster.merge(&format!("{leases}/claim-0"), &json!({"spec": {"holderIdentity": "w2"}})).await;
     let lost = door.r#do(write("three", "claim-0", epoch)).await.unwrap_err();
     assert_eq!(lost.code(), Code::Aborted);
@@ -163,7 +163,7 @@ async fn a_writer_that_lost_its_claim_is_refused() {
 async fn a_claim_is_good_for_its_shard_only() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    // Two shards: one of them has the namespace.
+    // Two shards, one of which contains the namespace.
     let halves = [Range::of(0, 2).unwrap(), Range::of(1, 2).unwrap()];
     let (own, other) = if halves[0].holds("a") { (halves[0], halves[1]) } else { (halves[1], halves[0]) };
     let elsewhere = (0..).map(|n| format!("b{n}")).find(|name| other.holds(name)).unwrap();
@@ -190,7 +190,7 @@ async fn a_claim_is_good_for_its_shard_only() {
         ..maps("create", "")
     };
     door.r#do(write("x", fence(0, "a/x"))).await.unwrap();
-    // Neither what is reconciled nor what is written may lie in another shard.
+    // Neither the reconciled object nor the written one may be in another shard.
     for wrong in
         [write("y", fence(1, "a/y")), write("y", fence(0, &format!("{elsewhere}/y"))), write("y", fence(1, "y"))]
     {
@@ -203,7 +203,8 @@ async fn a_claim_is_good_for_its_shard_only() {
     let deleted = door.r#do(Request { fence: Some(fence(1, "x")), ..maps("delete", "x") }).await.unwrap_err();
     assert_eq!(deleted.code(), Code::Aborted);
     door.r#do(Request { fence: Some(fence(0, "a/x")), ..maps("delete", "x") }).await.unwrap();
-    // Which shard a new cluster-scoped object is in, its uid says, and that nobody knows yet; but a Namespace has its name.
+    // A cluster-scoped object's shard depends on its uid, which is unknown before creation. A Namespace is sharded by
+    // its name.
     let cluster_scoped = |resource: &str, name: &str| Request {
         resource: resource.to_owned(),
         namespace: String::new(),

@@ -1,4 +1,4 @@
-//! The store is away, and comes back.
+//! The store becomes unavailable and recovers.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,7 @@ async fn without_the_store_writes_time_out_and_old_reads_work() {
     assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 200);
 }
 
-/// They all count up from one version, and so write the same bytes.
+/// They all increment from the same version, so they write the same bytes.
 #[tokio::test]
 async fn of_equal_updates_that_wait_for_the_store_one_wins() {
     let mut cluster = Cluster::start().await;

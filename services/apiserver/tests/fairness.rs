@@ -10,11 +10,11 @@ use crate::harness::{Answer, Cluster};
 
 const LEVELS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations";
 const SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
-/// Waits three seconds for a revision that does not come.
+/// Waits three seconds for a revision that never arrives.
 const SLOW: &str = "/api/v1/namespaces/a/configmaps?resourceVersion=999999999";
 const QUICK: &str = "/api/v1/namespaces/a/configmaps";
 
-/// A level of this name, and a schema that puts the requests of some users there, told apart by user.
+/// A level with this name, and a schema that assigns these users' requests to it, with one flow per user.
 async fn level(cluster: &Cluster, name: &str, response: &Value, users: &[&str]) -> (String, String) {
     let limited = json!({"nominalConcurrencyShares": 1, "borrowingLimitPercent": 0, "limitResponse": response});
     let level = json!({"metadata": {"name": name}, "spec": {"type": "Limited", "limited": limited}});
@@ -38,14 +38,14 @@ async fn level(cluster: &Cluster, name: &str, response: &Value, users: &[&str]) 
     (uid(&level), uid(&schema))
 }
 
-/// Level and schema that a user's request was of.
+/// The level and schema that a user's request matched.
 async fn seen(cluster: &Cluster, user: &str) -> (String, String) {
     let answer = cluster.send("GET", "/version", &[("impersonate-user", user)], "").await;
     let header = |name: &str| answer.headers[name].to_str().unwrap().to_owned();
     (header("x-kubernetes-pf-prioritylevel-uid"), header("x-kubernetes-pf-flowschema-uid"))
 }
 
-/// What a schema says about its level.
+/// A schema's Dangling condition.
 async fn dangling(cluster: &Cluster, schema: &str) -> Option<(String, String)> {
     let schema = cluster.get(&format!("{SCHEMAS}/{schema}")).await.json();
     let conditions = schema["status"]["conditions"].as_array()?;
@@ -53,7 +53,7 @@ async fn dangling(cluster: &Cluster, schema: &str) -> Option<(String, String)> {
     Some((condition["status"].as_str()?.to_owned(), condition["reason"].as_str()?.to_owned()))
 }
 
-/// Lets everybody read ConfigMaps of a namespace.
+/// Lets all users read the ConfigMaps of a namespace.
 async fn open(cluster: &Cluster) {
     cluster.namespace("a").await;
     let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/a";
@@ -71,7 +71,7 @@ async fn read(cluster: &Cluster, user: &str, path: &str) -> Answer {
     cluster.send("GET", path, &[("impersonate-user", user)], "").await
 }
 
-/// A figure of a level.
+/// A metric of a level.
 async fn figure(cluster: &Cluster, name: &str, level: &str) -> Option<f64> {
     let page = cluster.get("/metrics").await.text;
     let level = format!("priority_level=\"{level}\"");
@@ -103,7 +103,7 @@ async fn who_floods_does_not_hold_up_others() {
     const FLOOD: usize = 30;
     let cluster = Arc::new(Cluster::start().await);
     open(&cluster).await;
-    // Three seats; each user has two of many queues.
+    // Three seats. Each user gets two of many queues.
     let queuing = json!({"queues": 512, "handSize": 2, "queueLengthLimit": 50});
     let uids = level(&cluster, "tight", &json!({"type": "Queue", "queuing": queuing}), &["flood", "quiet"]).await;
     let settled = async || (seen(&cluster, "quiet").await == uids).then_some(());
@@ -124,7 +124,7 @@ async fn who_floods_does_not_hold_up_others() {
     cluster.found("a flood", waiting).await;
     let quiet = read(&cluster, "quiet", QUICK).await;
     assert_eq!(quiet.status, 200, "{}", quiet.text);
-    // Served in turn it would have come behind them all.
+    // In FIFO order it would have been served after all of them.
     let before = answered.load(Ordering::SeqCst);
     assert!(before <= FLOOD / 3, "{before} of {FLOOD} were answered before it");
     let page = "/debug/api_priority_and_fairness/dump_requests";
@@ -133,7 +133,7 @@ async fn who_floods_does_not_hold_up_others() {
     assert!(waits > FLOOD / 3, "{told}");
     assert_eq!(read(&cluster, "quiet", page).await.status, 403);
 
-    // Whoever goes away leaves no place taken.
+    // Clients that disconnect release their places.
     flood.shutdown().await;
     for figure_name in ["current_inqueue_requests", "current_executing_seats"] {
         let none = async || figure(&cluster, figure_name, "tight").await.filter(|count| *count == 0.0);
@@ -149,7 +149,7 @@ async fn without_fairness_those_that_are_too_many_are_refused() {
     open(&cluster).await;
     let slow = tokio::spawn({
         let cluster = cluster.clone();
-        // If bob is there at the moment, it is she who is turned away.
+        // If bob holds the seat at that moment, alice is rejected instead.
         async move {
             loop {
                 let status = read(&cluster, "alice", SLOW).await.status;
@@ -165,7 +165,7 @@ async fn without_fairness_those_that_are_too_many_are_refused() {
     assert_eq!(refused.headers["retry-after"], "1");
     assert_eq!(refused.headers["content-type"], "text/plain; charset=utf-8");
     assert!(!refused.headers.contains_key("x-kubernetes-pf-flowschema-uid"));
-    // The cluster's masters always get an answer.
+    // Cluster administrators are always served.
     assert_eq!(cluster.get(QUICK).await.status, 200);
     assert_eq!(slow.await.unwrap(), 504);
     assert_eq!(read(&cluster, "bob", QUICK).await.status, 200);

@@ -1,4 +1,4 @@
-//! What flags of operators change, seen from outside.
+//! The externally visible effects of operator flags.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
@@ -10,7 +10,7 @@ use crate::harness::Cluster;
 #[tokio::test]
 async fn an_api_that_is_off_is_not_there() {
     let off = "--runtime-config=batch/v1=false,autoscaling/v2=false,apps/v1/daemonsets=false";
-    // The server itself needs these, or it is never ready.
+    // The server itself needs these to become ready.
     let needed = "--runtime-config=flowcontrol.apiserver.k8s.io/v1/flowschemas=false";
     let cluster = Cluster::start_with(&[off, needed]).await;
     cluster.namespace("a").await;
@@ -29,7 +29,7 @@ async fn an_api_that_is_off_is_not_there() {
     let names: Vec<&Value> = apps["resources"].as_array().unwrap().iter().map(|resource| &resource["name"]).collect();
     assert!(names.contains(&&json!("deployments")) && !names.contains(&&json!("daemonsets")), "{names:?}");
 
-    // It is stored in the version that is off.
+    // It is stored in the disabled version.
     let scalers = "/apis/autoscaling/v1/namespaces/a/horizontalpodautoscalers";
     let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"});
     let scaler = json!({"metadata": {"name": "h"}, "spec": {"maxReplicas": 2, "scaleTargetRef": target}});
@@ -50,7 +50,7 @@ async fn answers_say_what_the_flags_say() {
     assert_eq!(documents.json()["jwks_uri"], "https://api.example.com:443/openid/v1/jwks");
     assert_eq!(documents.headers["strict-transport-security"], "max-age=60; preload");
     assert!(!documents.headers.contains_key("access-control-allow-origin"));
-    // A browser asks without a token.
+    // A browser sends this request without a token.
     let asked = [("origin", "https://a"), ("authorization", "")];
     let preflight = cluster.send("OPTIONS", "/api/v1/pods", &asked, "").await;
     assert_eq!((preflight.status, preflight.text.as_str()), (204, ""));
@@ -60,7 +60,7 @@ async fn answers_say_what_the_flags_say() {
     assert_eq!((pods.status, &pods.headers["access-control-allow-credentials"]), (200, &"true".parse().unwrap()));
 }
 
-/// How many API servers the Service `kubernetes` leads to, once it is there.
+/// The number of API servers behind the Service `kubernetes`, once it exists.
 async fn endpoints(cluster: &Cluster) -> Option<usize> {
     let slice = cluster.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes").await;
     (slice.status == 200).then(|| slice.json()["endpoints"].as_array().map_or(0, Vec::len))
@@ -76,7 +76,7 @@ async fn a_server_that_is_told_to_end_goes_on_for_a_while() {
     let page = cluster.found("a server that is not ready", unready).await;
     assert!(page.text.contains("[-]shutdown failed"), "{}", page.text);
     assert_eq!(cluster.get("/livez").await.text, "ok");
-    // As upstream's `stop-kubernetes-service-controller`. Other servers know it from the Lease.
+    // As upstream's `stop-kubernetes-service-controller`. Other servers learn of it from the Lease.
     let left = async || endpoints(&cluster).await.filter(|count| *count == 0);
     cluster.found("a Service that leads elsewhere", left).await;
     let hidden = async || {
@@ -86,7 +86,7 @@ async fn a_server_that_is_told_to_end_goes_on_for_a_while() {
         (!leases["items"].as_array().unwrap().iter().any(shown)).then_some(())
     };
     cluster.found("a Lease without an address", hidden).await;
-    // It writes, too.
+    // It still accepts writes.
     cluster.namespace("late").await;
     let (in_order, log) = cluster.ended();
     assert!(in_order, "{log}");
@@ -97,7 +97,7 @@ async fn a_server_that_is_told_to_end_goes_on_for_a_while() {
 async fn who_comes_too_late_is_sent_elsewhere() {
     let mut cluster = Cluster::start_with(&["--shutdown-send-retry-after"]).await;
     let path = cluster.namespace("a").await;
-    // Somebody takes his time with his request.
+    // A client sends its request slowly.
     let mut slow = cluster.connect().await;
     let head = format!(
         "POST {path} HTTP/1.1\r\nHost: localhost\r\n{}Content-Type: application/json\r\nContent-Length: 100\r\n\
@@ -129,7 +129,7 @@ async fn clients_are_sent_elsewhere_now_and_then() {
     let cluster = Cluster::start_with(&["--goaway-chance=0.02"]).await;
     let mut sender = cluster.http2().await;
     let mut answered = 0;
-    // One in fifty: that none of so many is it does not happen.
+    // The chance is one in fifty, so one of this many requests practically always triggers it.
     while answered < 5000 && sender.ready().await.is_ok() {
         let asked = http::Request::get("https://localhost/version").body(Full::new(Bytes::new())).unwrap();
         let Ok(response) = sender.send_request(asked).await else { break };

@@ -1,4 +1,4 @@
-//! What `cargo fuzz` feeds, fed here for a moment: the seeds, and what a generator makes of them that always begins alike.
+//! Briefly runs the `cargo fuzz` targets on their seeds and on deterministic mutations of them.
 
 use std::panic::catch_unwind;
 use std::path::Path;
@@ -6,12 +6,12 @@ use std::path::Path;
 #[path = "../../../fuzz/bodies.rs"]
 mod bodies;
 
-/// How many inputs are made of a target's seeds.
+/// The number of inputs generated from a target's seeds.
 const MADE: usize = 2000;
-/// How many inputs that fail are told.
+/// The number of failing inputs to report.
 const SHOWN: usize = 5;
 
-/// What input is made of beside its seeds.
+/// Fragments for building inputs, in addition to the seeds.
 const PIECES: [&[u8]; 24] = [
     b"null",
     b"{}",
@@ -39,7 +39,7 @@ const PIECES: [&[u8]; 24] = [
     b"'",
 ];
 
-/// xorshift: enough to wander.
+/// xorshift, which is random enough here.
 struct Random(u64);
 
 impl Random {
@@ -50,7 +50,7 @@ impl Random {
         usize::try_from(self.0 % end.max(1) as u64).unwrap()
     }
 
-    /// A part of something.
+    /// A random range of the input.
     fn part(&mut self, of: &[u8]) -> std::ops::Range<usize> {
         let start = self.below(of.len() + 1);
         start..start + self.below((of.len() - start).min(64) + 1)
@@ -59,13 +59,13 @@ impl Random {
     fn change(&mut self, input: &mut Vec<u8>, seeds: &[Vec<u8>]) {
         let part = self.part(input);
         let put = match self.below(6) {
-            // A piece takes the place of a part, or comes between.
+            // Replace a range with a fragment, or insert one.
             0 => PIECES[self.below(PIECES.len())].to_vec(),
             1 => {
                 let piece = PIECES[self.below(PIECES.len())];
                 return drop(input.splice(part.start..part.start, piece.iter().copied()));
             }
-            // A part is gone, stands twice, or stems from another seed.
+            // Delete a range, duplicate it, or take it from another seed.
             2 => Vec::new(),
             3 => input[part.clone()].repeat(1 + self.below(20)),
             4 => {

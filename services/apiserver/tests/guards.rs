@@ -1,4 +1,4 @@
-//! What a caller may not do by a detour.
+//! Guards against indirect ways of gaining access.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::harness::{Answer, Cluster, TIMEOUT};
 
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/a/leases/l";
 
-/// Asks until the answer is as wanted: what a request is judged by reaches the judges a moment later.
+/// Retries until the response is as wanted, because authorization and admission see changes with a short delay.
 pub(crate) async fn until(what: &str, ask: impl AsyncFn() -> Answer, wanted: impl Fn(&Answer) -> bool) -> Answer {
     let look = async || Some(ask().await).filter(|answer| wanted(answer));
     match poll::found(what, TIMEOUT, look).await {
@@ -19,7 +19,7 @@ pub(crate) async fn until(what: &str, ask: impl AsyncFn() -> Answer, wanted: imp
     }
 }
 
-/// Gives everybody a rule in a namespace, or with an empty one in all; and waits until that holds.
+/// Grants all users a rule in a namespace, or cluster-wide if it is empty, and waits until it takes effect.
 pub(crate) async fn grant(cluster: &Cluster, namespace: &str, rule: Value) {
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let metadata = json!({"generateName": "granted-"});
@@ -35,11 +35,11 @@ pub(crate) async fn grant(cluster: &Cluster, namespace: &str, rule: Value) {
     };
     let bound = cluster.post(&bindings, &binding).await;
     assert_eq!(bound.status, 201, "{}", bound.text);
-    // Answered once the cache has it.
+    // This returns once the cache has the binding.
     assert_eq!(cluster.get(&format!("{bindings}?resourceVersion={}", bound.version())).await.status, 200);
 }
 
-/// Lets alice do these to Leases.
+/// Grants alice these verbs on Leases.
 async fn allow(cluster: &Cluster, verbs: &Value) {
     let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/a";
     let rule = json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs});
@@ -72,7 +72,7 @@ async fn an_update_that_creates_takes_the_right_to_create() {
 
     allow(&cluster, &json!(["update", "create"])).await;
     until("may create", put, |answer| answer.status == 201).await;
-    // A change of what is there needs no more than it did.
+    // Changing an existing object requires no extra permission.
     allow(&cluster, &json!(["patch"])).await;
     let headers = [alice[0], ("content-type", "application/merge-patch+json")];
     let patch = json!({"spec": {"holderIdentity": "you"}}).to_string();
@@ -110,7 +110,7 @@ async fn pod(cluster: &Cluster, ip: &str) -> Value {
 async fn the_proxy_leads_neither_to_the_server_nor_to_its_link() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    // What must not be reached: here it is the server itself.
+    // The target that must not be reached, which here is the server itself.
     let port = cluster.https;
     let not_allowed = |answer: &Answer| {
         assert_eq!((answer.status, answer.message().as_str()), (400, "address not allowed"), "{}", answer.text);
@@ -127,7 +127,7 @@ async fn the_proxy_leads_neither_to_the_server_nor_to_its_link() {
         not_allowed(&cluster.get(&format!("/api/v1/nodes/{node}/proxy/version")).await);
     }
 
-    // A slice alone makes no Pod of an address.
+    // An address is not treated as a Pod's just because a slice lists it.
     let service = json!({"metadata": {"name": "s"}, "spec": {"ports": [{"port": 80}]}});
     assert_eq!(cluster.post("/api/v1/namespaces/a/services", &service).await.status, 201);
     let labels = json!({"kubernetes.io/service-name": "s"});

@@ -1,4 +1,4 @@
-//! A store and an API server of a test's own, and a small HTTP client.
+//! A store and an API server for each test, and a small HTTP client.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -20,10 +20,10 @@ use tokio_rustls::TlsConnector;
 use trireme_pki::{Identity, Pki};
 use trireme_testkit::{kubectl, poll};
 
-/// How long anything here may take.
+/// The timeout for any operation.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A store and an API server; both end with it.
+/// A store and an API server, both of which are stopped on drop.
 pub(crate) struct Cluster {
     pub(crate) dir: TempDir,
     pub(crate) https: u16,
@@ -35,7 +35,7 @@ pub(crate) struct Cluster {
     api: Option<Child>,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -43,7 +43,7 @@ pub(crate) struct Answer {
     pub(crate) text: String,
 }
 
-/// The gRPC door, from outside.
+/// A client of the gRPC endpoint.
 pub(crate) type Door = trireme_proto::resources::v1::resources_client::ResourcesClient<tonic::transport::Channel>;
 
 /// The lines of a watch.
@@ -69,7 +69,7 @@ impl Cluster {
         cluster
     }
 
-    /// Neither is started yet.
+    /// Creates a cluster without starting either process.
     pub(crate) fn new() -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = tempfile::tempdir().unwrap();
@@ -137,37 +137,37 @@ impl Cluster {
         self.api = Some(child);
     }
 
-    /// Waits until the API server ends by itself; whether that was in order, and its log.
+    /// Waits for the API server to exit. Returns whether it exited cleanly, and its log.
     pub(crate) fn ended(&mut self) -> (bool, String) {
         let child = self.api.as_mut().unwrap();
         let status = poll::until("the end", TIMEOUT, || child.try_wait()?.context("it runs on")).unwrap();
         (status.success(), self.log())
     }
 
-    /// The most memory that the API server has had, in MiB.
+    /// The API server's peak memory, in MiB.
     pub(crate) fn peak(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.api.as_ref().unwrap().id())).unwrap();
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
         peak.trim().trim_end_matches(" kB").parse::<u64>().unwrap() / 1024
     }
 
-    /// What the API server logged.
+    /// The API server's log.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("api.log")).unwrap_or_default()
     }
 
-    /// Ends the API server as a crash would.
+    /// Kills the API server, as a crash would.
     pub(crate) fn kill_api(&mut self) {
         end(&mut self.api);
     }
 
-    /// Tells the API server to end.
+    /// Signals the API server to shut down.
     pub(crate) fn terminate_api(&self) {
         let id = self.api.as_ref().unwrap().id().to_string();
         assert!(Command::new("kill").arg(id).status().unwrap().success());
     }
 
-    /// Ends the store as a crash would.
+    /// Kills the store, as a crash would.
     pub(crate) fn kill_store(&mut self) {
         end(&mut self.store);
     }
@@ -178,7 +178,7 @@ impl Cluster {
         self.found("readiness", ready).await;
     }
 
-    /// Looks until `look` finds something; what the API server logged tells why it does not.
+    /// Polls until `look` returns a value. On timeout it shows the API server's log.
     pub(crate) async fn found<T, F>(&self, what: &str, look: impl FnMut() -> F) -> T
     where
         F: Future<Output = Option<T>>,
@@ -186,7 +186,7 @@ impl Cluster {
         poll::found(what, TIMEOUT, look).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
     }
 
-    /// One request of the administrator.
+    /// Sends one request as the administrator.
     pub(crate) async fn send(
         &self,
         method: &str,
@@ -210,7 +210,7 @@ impl Cluster {
         Ok(Answer { status: head.status.as_u16(), headers: head.headers, text })
     }
 
-    /// The bytes of an answer.
+    /// The bytes of a response.
     pub(crate) async fn bytes(&self, path: &str, headers: &[(&str, &str)]) -> Bytes {
         self.open("GET", path, headers, "").await.unwrap().into_body().collect().await.unwrap().to_bytes()
     }
@@ -223,7 +223,7 @@ impl Cluster {
         kubectl::run(kubectl::command(&none, self.dir.path(), &[&own, arguments].concat()), input).unwrap()
     }
 
-    /// The same without waiting for the answer's end.
+    /// Sends a request without waiting for the end of the response.
     pub(crate) async fn open(
         &self,
         method: &str,
@@ -250,7 +250,7 @@ impl Cluster {
         Ok(sender.send_request(request.body(Full::new(Bytes::copy_from_slice(body)))?).await?)
     }
 
-    /// A connection of HTTP/2.
+    /// Opens an HTTP/2 connection.
     pub(crate) async fn http2(&self) -> hyper::client::conn::http2::SendRequest<Full<Bytes>> {
         let mut trust = (*self.trust()).clone();
         trust.alpn_protocols = vec![b"h2".to_vec()];
@@ -273,8 +273,8 @@ impl Cluster {
         sender.send_request(request.unwrap()).await.unwrap()
     }
 
-    /// A connection that sends the head of a request, announces a body and never sends it to its end. The answer is
-    /// what came until the server closed.
+    /// Sends request headers that announce a body, and never finishes the body. Returns everything received until the
+    /// server closed the connection.
     pub(crate) async fn unfinished(&self, token: bool, path: &str, chunked: bool) -> String {
         let mut tls = self.connect().await;
         let authorization = if token { self.authorization() } else { String::new() };
@@ -285,19 +285,19 @@ impl Cluster {
         );
         tls.write_all(head.as_bytes()).await.unwrap();
         let mut answer = Vec::new();
-        // Whether the end comes in order is not asked here.
+        // It does not matter here whether the connection closes cleanly.
         let _ = tokio::time::timeout(TIMEOUT, tls.read_to_end(&mut answer)).await.expect("it stays open");
         String::from_utf8_lossy(&answer).into_owned()
     }
 
-    /// A connection on which nothing was said yet.
+    /// Opens a connection without sending anything.
     pub(crate) async fn connect(&self) -> tokio_rustls::client::TlsStream<TcpStream> {
         let tcp = TcpStream::connect(("127.0.0.1", self.https)).await.unwrap();
         let name = ServerName::try_from("localhost").unwrap();
         TlsConnector::from(self.trust()).connect(name, tcp).await.unwrap()
     }
 
-    /// The line of a head that says who the administrator is.
+    /// The administrator's authorization header line.
     pub(crate) fn authorization(&self) -> String {
         format!("Authorization: Bearer {}\r\n", self.token)
     }
@@ -326,7 +326,7 @@ impl Cluster {
         self.send("PATCH", path, &[("content-type", "application/merge-patch+json")], &patch.to_string()).await
     }
 
-    /// Gives a user one rule of RBAC, in all namespaces.
+    /// Grants a user one RBAC rule in all namespaces.
     pub(crate) async fn grant(&self, user: &str, rule: &Value) {
         let role = json!({"metadata": {"name": user}, "rules": [rule]});
         let binding = json!({"metadata": {"name": user}, "roleRef": {"kind": "ClusterRole", "name": user},
@@ -341,14 +341,14 @@ impl Cluster {
         self.send("DELETE", path, &[], "").await
     }
 
-    /// A namespace that the API server lets objects into; answers where its ConfigMaps are.
+    /// Creates a namespace that is ready for objects, and returns the path of its ConfigMaps.
     pub(crate) async fn namespace(&self, name: &str) -> String {
         let made = self.post("/api/v1/namespaces", &json!({"metadata": {"name": name}})).await;
         assert_eq!(made.status, 201, "{}", made.text);
         format!("/api/v1/namespaces/{name}/configmaps")
     }
 
-    /// Begins a watch.
+    /// Starts a watch.
     pub(crate) async fn watch(&self, path: &str) -> Lines {
         let response = self.open("GET", path, &[], "").await.unwrap();
         assert_eq!(response.status(), 200);
@@ -372,7 +372,8 @@ impl Cluster {
         self.store().await.range(request).await.unwrap().into_inner().kvs.pop().expect(key).value
     }
 
-    /// Puts an object back as it is read, as `kubectl get -o json | kubectl replace -f -` does. Answers whether it was written.
+    /// Writes an object back unchanged, as `kubectl get -o json | kubectl replace -f -` does. Returns whether a write
+    /// occurred.
     pub(crate) async fn rewrite(&self, path: &str) -> bool {
         let read = self.get(path).await;
         let put = self.put(path, &read.json()).await;
@@ -380,12 +381,12 @@ impl Cluster {
         put.version() != read.version()
     }
 
-    /// The gRPC door, as a component of this name.
+    /// Connects to the gRPC endpoint as the component with this name.
     pub(crate) async fn door(&self, identity: &str) -> Door {
         self.try_door(identity).await.unwrap()
     }
 
-    /// The same where it may not be open yet.
+    /// The same, for when the endpoint may not be listening yet.
     pub(crate) async fn try_door(&self, identity: &str) -> Result<Door, tonic::transport::Error> {
         use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
         let read = |name: &str| std::fs::read(self.pki(name)).unwrap();
@@ -429,7 +430,7 @@ impl Answer {
 // === impl Lines ===
 
 impl Lines {
-    /// The next event; None at the watch's end.
+    /// The next event, or `None` when the watch ends.
     pub(crate) async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
@@ -467,7 +468,7 @@ fn log(dir: &Path, name: &str) -> std::fs::File {
     std::fs::OpenOptions::new().create(true).append(true).open(dir.join(name)).unwrap()
 }
 
-/// Everything that the two need, and certificates of some clients. Answers the administrator's token.
+/// Generates the keys and certificates for both servers and for some clients. Returns the administrator's token.
 fn make_pki(dir: &Path) -> String {
     let pki = Pki::open(dir).unwrap();
     for identity in [
@@ -486,14 +487,14 @@ fn make_pki(dir: &Path) -> String {
     pki.admin_token().unwrap()
 }
 
-/// A program of this workspace, beside ours.
+/// The path of another binary of this workspace.
 fn program(name: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_BIN_EXE_trireme-apiserver")).with_file_name(name);
     assert!(path.exists(), "{} is missing: `cargo build -p {name}`", path.display());
     path
 }
 
-/// Ports that nobody listens at; held until all are chosen.
+/// Free ports, each held until all are chosen.
 fn free_ports<const N: usize>() -> [u16; N] {
     let listeners: [TcpListener; N] = std::array::from_fn(|_| TcpListener::bind("127.0.0.1:0").unwrap());
     listeners.map(|listener| listener.local_addr().unwrap().port())

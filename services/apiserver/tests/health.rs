@@ -1,8 +1,8 @@
-//! The health pages, in upstream's words.
+//! The health endpoints, with upstream's output.
 
 use crate::harness::Cluster;
 
-/// The checks of kube-apiserver 1.37 whose work is done here, as its `/livez?verbose` lists them.
+/// The checks of kube-apiserver 1.37 that are implemented here, as its `/livez?verbose` lists them.
 const LIVE: [&str; 22] = [
     "ping",
     "log",

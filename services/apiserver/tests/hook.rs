@@ -1,4 +1,4 @@
-//! A webhook of a test's own: HTTPS with a certificate that it made itself.
+//! A test webhook that serves HTTPS with a certificate that it generates.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, 
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// What it says to a path and a review; None leaves the caller waiting.
+/// Computes the response from a path and a review. `None` leaves the caller waiting.
 type Answer = dyn Fn(&str, &Value) -> Option<Value> + Send + Sync;
 
 /// A running webhook.
@@ -22,19 +22,19 @@ pub(crate) struct Hook {
     seen: Seen,
 }
 
-/// Paths and reviews, as they came.
+/// The received paths and reviews, in order.
 type Seen = Arc<Mutex<Vec<(String, Value)>>>;
 
 // === impl Hook ===
 
 impl Hook {
-    /// Starts one, for 127.0.0.1 and for the Service `hook` of the namespace `a`.
+    /// Starts a webhook with a certificate for 127.0.0.1 and for the Service `hook` in the namespace `a`.
     pub(crate) async fn start(answer: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static) -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
         Self::serving(rustls::ServerConfig::builder().with_no_client_auth(), answer).await
     }
 
-    /// The same for callers with a certificate of this authority alone.
+    /// The same, but requires a client certificate from this CA.
     pub(crate) async fn demanding(
         authority: &Path,
         answer: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static,
@@ -72,18 +72,18 @@ impl Hook {
         Self { port, bundle: STANDARD.encode(made.cert.pem()), seen }
     }
 
-    /// How it is reached by its address.
+    /// A client configuration that uses its URL.
     pub(crate) fn at(&self, path: &str) -> Value {
         json!({"url": format!("https://127.0.0.1:{}{path}", self.port), "caBundle": self.bundle})
     }
 
-    /// How it is reached by its Service.
+    /// A client configuration that uses its Service.
     pub(crate) fn behind_service(&self, path: &str) -> Value {
         let service = json!({"namespace": "a", "name": "hook", "port": self.port, "path": path});
         json!({"service": service, "caBundle": self.bundle})
     }
 
-    /// How it is reached by whoever reads a kubeconfig.
+    /// A kubeconfig that points to it.
     pub(crate) fn kubeconfig(&self, path: &str) -> Value {
         let server = format!("https://127.0.0.1:{}{path}", self.port);
         json!({
@@ -93,20 +93,20 @@ impl Hook {
         })
     }
 
-    /// What was sent to a path, in order.
+    /// The reviews sent to a path, in order.
     pub(crate) fn heard(&self, path: &str) -> Vec<Value> {
         let seen = self.seen.lock().unwrap();
         let at = seen.iter().filter(|(asked, _)| asked.split('?').next() == Some(path));
         at.map(|(_, document)| document.clone()).collect()
     }
 
-    /// What it was asked at a path, in order.
+    /// The requests in the reviews sent to a path, in order.
     pub(crate) fn asked(&self, path: &str) -> Vec<Value> {
         self.heard(path).iter().map(|review| review["request"].clone()).collect()
     }
 }
 
-/// Answers the requests of a connection, one after the other.
+/// Serves the requests of one connection in order.
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: BufReader<S>,
     seen: &Seen,
@@ -132,7 +132,7 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         stream.read_exact(&mut body).await?;
         let review: Value = serde_json::from_slice(&body).unwrap();
         seen.lock().unwrap().push((path.clone(), review.clone()));
-        // What has no request in it is all that is asked, and is answered with a document of its own.
+        // A review without a `request` is passed whole, and the handler returns the whole response.
         let request = Some(&review["request"]).filter(|request| !request.is_null());
         let Some(mut response) = answer(&path, request.unwrap_or(&review)) else {
             return std::future::pending().await;
@@ -150,7 +150,7 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// An admission webhook's answer that changes the object.
+/// An admission webhook response that patches the object.
 pub(crate) fn patched(patch: &Value) -> Option<Value> {
     Some(json!({"allowed": true, "patchType": "JSONPatch", "patch": STANDARD.encode(patch.to_string())}))
 }

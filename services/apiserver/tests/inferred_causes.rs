@@ -1,4 +1,4 @@
-//! What components that know nothing of traces write: it belongs to the apply that it is a reaction to.
+//! Writes by components without tracing are attributed to the apply that they react to.
 
 use serde_json::{Value, json};
 use trireme_proto::store::v1::Cause;
@@ -12,7 +12,7 @@ const KUBELET: [(&str, &str); 2] = [("impersonate-user", "system:node:n1"), ("im
 const OPERATOR: [(&str, &str); 1] = [("impersonate-user", "system:serviceaccount:ops:operator")];
 const KEY: &str = "/registry/pods/a/p";
 
-/// What the administrator makes in one apply.
+/// Creates an object as the administrator, in one apply.
 async fn applied(cluster: &Cluster, path: &str, object: &Value) -> Answer {
     let made = cluster.send("POST", path, &[("traceparent", APPLY)], &object.to_string()).await;
     assert_eq!(made.status, 201, "{}", made.text);
@@ -33,12 +33,12 @@ async fn bind(cluster: &Cluster) -> Answer {
     bound
 }
 
-/// The request's own span, as the answer names it.
+/// The request's own span, from the response.
 fn span(answer: &Answer) -> &str {
     answer.headers["traceparent"].to_str().unwrap()
 }
 
-/// The attributes of the API server's span of this name and cause, and the span that it is a child of.
+/// The attributes and the parent of the API server's span with this name and cause.
 async fn finished(cluster: &Cluster, name: &str, cause: &str) -> (Value, String) {
     let spans = cluster.get(&format!("/debug/spans?trace={}", trace(APPLY))).await.json();
     let found =
@@ -59,7 +59,7 @@ async fn a_stock_schedulers_binding_and_a_stock_kubelets_report() {
     let binding = bind(&cluster).await;
     assert_eq!(trace(span(&binding)), trace(APPLY));
     let bound = cause(&cluster, KEY).await;
-    // What reacts to it is its child; and it is as old as the apply, so that a trace ends.
+    // Reactions to the write become its children. It keeps the apply's timestamp, so that the trace eventually ends.
     let expected = Cause {
         cause: span(&binding).to_owned(),
         intent: span(&binding).to_owned(),
@@ -119,7 +119,8 @@ async fn an_operator_reacts_to_what_controls_its_objects() {
     let changed = cluster.send("PATCH", &format!("{maps}/child"), &headers, "{\"data\":{\"k\":\"1\"}}").await;
     assert_eq!(trace(span(&changed)), trace(APPLY), "{}", changed.text);
 
-    // What nothing controls it may have made up itself, or somebody who uses its token.
+    // An object without a controller may have been written on the operator's own initiative, or by someone using its
+    // token.
     for (method, path, body) in
         [("POST", maps.clone(), "{\"metadata\":{\"name\":\"own\"}}"), ("PATCH", format!("{maps}/parent"), "{}")]
     {
@@ -127,7 +128,7 @@ async fn an_operator_reacts_to_what_controls_its_objects() {
         assert!([200, 201].contains(&own.status), "{}", own.text);
         assert_ne!(trace(span(&own)), trace(APPLY), "{method}");
     }
-    // Nor is it a reaction what a person does.
+    // A human user's write is not a reaction either.
     let person = cluster.merge(&format!("{maps}/child"), &json!({"data": {"k": "2"}})).await;
     assert_ne!(trace(span(&person)), trace(APPLY));
     assert!(!cause(&cluster, "/registry/configmaps/a/child").await.inferred);

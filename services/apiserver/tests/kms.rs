@@ -1,4 +1,4 @@
-//! Secrets whose keys a KMS plugin keeps.
+//! Secrets encrypted with keys from a KMS plugin.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use trireme_testkit::poll;
 
 use crate::harness::{Cluster, TIMEOUT};
 
-/// A plugin that writes keys down as base64, as upstream's tests have one.
+/// A plugin that only base64-encodes keys, like the one in upstream's tests.
 #[derive(Clone, Default)]
 struct Plugin {
-    /// Which key it has.
+    /// Its current key.
     key: Arc<AtomicUsize>,
     broken: Arc<AtomicBool>,
 }
@@ -65,7 +65,7 @@ impl KeyManagementService for Plugin {
     }
 }
 
-/// Which key of the plugin a stored Secret is sealed with.
+/// The plugin key with which a stored Secret is encrypted.
 async fn stored(cluster: &Cluster, name: &str) -> String {
     let value = cluster.stored(&format!("/registry/secrets/a/{name}")).await;
     let sealed = value.strip_prefix(b"k8s:enc:kms:v2:plugin:").expect("not sealed by the plugin");
@@ -104,7 +104,7 @@ async fn a_plugin_keeps_the_keys_of_secrets() {
     write(&cluster, "first").await;
     assert_eq!(stored(&cluster, "first").await, "0");
 
-    // The next life has another seed and, the plugin has changed it meanwhile, another key; it reads what was there.
+    // After a restart the server has a new seed, and the plugin has rotated its key. Existing data is still readable.
     cluster.kill_api();
     plugin.key.store(1, Ordering::SeqCst);
     cluster.start_api(&[&flag]);
@@ -115,7 +115,7 @@ async fn a_plugin_keeps_the_keys_of_secrets() {
     let words: Vec<_> = secrets.json()["items"].as_array().unwrap().iter().map(|s| s["data"]["word"].clone()).collect();
     assert_eq!(words, [json!(STANDARD.encode("hidden")), json!(STANDARD.encode("hidden"))]);
 
-    // Without the plugin nothing can be read that it has not told, and it is said where to look.
+    // Without the plugin, data whose key it has not decrypted is unreadable, and the health checks point to the cause.
     cluster.kill_api();
     plugin.broken.store(true, Ordering::SeqCst);
     cluster.start_api(&[&flag]);
@@ -128,7 +128,7 @@ async fn a_plugin_keeps_the_keys_of_secrets() {
     assert!(refused.status == 500 && refused.text.contains("failed to decrypt DEK"), "{}", refused.text);
     let secret = json!({"metadata": {"name": "third"}});
     assert_eq!(cluster.post("/api/v1/namespaces/a/secrets", &secret).await.status, 500);
-    // Everything else goes on.
+    // Everything else keeps working.
     assert_eq!(cluster.get("/api/v1/namespaces/a/configmaps").await.status, 200);
 
     plugin.broken.store(false, Ordering::SeqCst);
@@ -140,7 +140,8 @@ async fn a_plugin_keeps_the_keys_of_secrets() {
     cluster.found("the secrets", all).await;
     write(&cluster, "third").await;
 
-    // Another seed is no reason to write; another key is, also one that comes while the server runs (it asks every 20 seconds).
+    // A new seed does not cause a rewrite, but a new key does, even one that appears at runtime (the server polls every
+    // 20 seconds).
     let second = "/api/v1/namespaces/a/secrets/second";
     assert!(!cluster.rewrite(second).await);
     plugin.key.store(2, Ordering::SeqCst);

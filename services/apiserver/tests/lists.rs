@@ -1,4 +1,4 @@
-//! Lists: selections, pages, versions.
+//! Lists: selectors, pagination and resource versions.
 
 use std::io::Read as _;
 
@@ -24,7 +24,7 @@ async fn pages_show_one_state() {
     let at_a_version = format!("{maps}?resourceVersion=1&continue={}", first["metadata"]["continue"].as_str().unwrap());
     let why = "specifying resource version is not allowed when using continue";
     assert_eq!(cluster.get(&at_a_version).await.message(), why);
-    // What happens between the pages is not seen.
+    // Changes between pages are not visible.
     cluster.post(&maps, &json!({"metadata": {"name": "bb"}})).await;
     cluster.delete(&format!("{maps}/d")).await;
     let token = first["metadata"]["continue"].as_str().unwrap();
@@ -56,7 +56,7 @@ async fn a_long_list_comes_whole_however_it_is_asked_for() {
         let (head, body) = answer.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         assert_eq!(head.headers.contains_key("content-encoding"), compressed);
-        // As upstream: what is compressed is sent while it is made, when nobody knows yet how long it will be.
+        // As upstream, a compressed response is streamed, so its length is not known in advance.
         let length = head.headers.get("content-length").map(|length| length.to_str().unwrap().to_owned());
         assert_eq!(length, (!compressed).then(|| body.len().to_string()));
         let mut text = Vec::new();

@@ -1,4 +1,4 @@
-//! The API server's behaviours, against a real store, over both doors.
+//! API server integration tests against a real store, over REST and gRPC.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test's helpers fail the test")]
 
 mod aggregation;

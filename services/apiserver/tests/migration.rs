@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::definitions::{CRONTABS, DEFINITION, DEFINITIONS, definition, served};
 use crate::harness::Cluster;
 
-/// Starts the API server anew with these providers for Secrets.
+/// Restarts the API server with these providers for Secrets.
 async fn restart(cluster: &mut Cluster, providers: &[&Value]) {
     let rules = json!([{"resources": ["secrets"], "providers": providers}]);
     let file =
@@ -18,7 +18,7 @@ async fn restart(cluster: &mut Cluster, providers: &[&Value]) {
     cluster.ready().await;
 }
 
-/// The steps of "Encrypting Confidential Data at Rest". Each round drops the key that the one before has replaced.
+/// The steps of "Encrypting Confidential Data at Rest". Each round drops the key that the previous round replaced.
 #[tokio::test]
 async fn secrets_move_from_key_to_key() {
     const SECRET: &str = "/api/v1/namespaces/a/secrets/s";
@@ -47,7 +47,7 @@ async fn secrets_move_from_key_to_key() {
     assert_eq!(cluster.get(SECRET).await.json()["data"], secret["data"]);
 }
 
-/// The story of KEP-3926.
+/// The scenario from KEP-3926.
 #[tokio::test]
 async fn a_secret_whose_key_is_lost_is_deleted_by_who_may() {
     const SECRETS: &str = "/api/v1/namespaces/a/secrets";

@@ -1,4 +1,4 @@
-//! What nests deeply is served as any other object, or refused. Nothing of it ends the server.
+//! A deeply nested object is either served like any other or rejected. It never crashes the server.
 
 use serde_json::json;
 
@@ -9,10 +9,10 @@ const NESTS: &str = "/apis/example.com/v1/nests";
 const FREE: &str = r#"{"type":"object","x-kubernetes-preserve-unknown-fields":true}"#;
 const APPLY: &str = "application/apply-patch+yaml";
 const MERGE: &str = "application/merge-patch+json";
-/// Close to the most that is kept.
+/// Close to the maximum depth that can be stored.
 const DEEP: usize = 990;
 
-/// Texts, since the stack of a test has no room for such trees.
+/// Builds strings, because a test's stack is too small for such trees.
 fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
     format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
 }
@@ -78,7 +78,7 @@ async fn what_is_too_deep_is_refused_by_every_verb() {
     define(&cluster, FREE).await;
     is(201, &cluster.send("POST", NESTS, &[], nest("x", "{}")).await);
     let before = cluster.get(NESTS).await.json()["items"].take();
-    // The first becomes too deep by its managed fields.
+    // The first depth exceeds the limit only with its managed fields.
     for depth in [997, 1001, 9_000, 100_000] {
         let spec = maps("1", depth);
         let yaml = format!("---\n{}", nest("y", &spec));
@@ -140,7 +140,7 @@ async fn long_keys_and_keys_that_stand_twice_take_little_memory() {
     is(413, &patch(&cluster, "x", MERGE, &nest("x", &wide)).await);
     is(413, &patch(&cluster, "x", APPLY, &nest("x", &json!({"k".repeat(100_000): vec![1; 5000]}).to_string())).await);
 
-    // The object is small, and only its text is not.
+    // The decoded object is small; only its text is large.
     let hidden = format!(r#"{{"a":{wide},"a":1}}"#);
     is(201, &cluster.send("POST", NESTS, &[], nest("y", &hidden)).await);
     let copies: Vec<String> =

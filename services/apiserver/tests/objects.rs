@@ -1,4 +1,4 @@
-//! One object's life.
+//! The lifecycle of one object.
 
 use serde_json::json;
 
@@ -32,7 +32,7 @@ async fn an_object_is_made_read_changed_and_deleted() {
     let stale = cluster.put(&x, &object).await;
     assert_eq!((stale.status, stale.reason().as_str()), (409, "Conflict"));
     assert!(stale.message().contains("the object has been modified"), "{}", stale.text);
-    // Without a version it goes through.
+    // Without a resource version the update succeeds.
     changed["metadata"].as_object_mut().unwrap().remove("resourceVersion");
     changed["data"]["k"] = json!("3");
     assert_eq!(cluster.put(&x, &changed).await.json()["data"]["k"], "3");
@@ -90,7 +90,7 @@ async fn patches_of_all_three_forms() {
         cluster.send("PATCH", &one, &[("content-type", "application/json-patch+json")], &json_patch.to_string()).await;
     assert_eq!(patched.json()["spec"]["replicas"], 4);
 
-    // A status is changed through its subresource only, and counts no generation.
+    // The status changes only through its subresource, which does not increment the generation.
     let ignored = cluster.merge(&one, &json!({"status": {"replicas": 9}})).await;
     assert_ne!(ignored.json()["status"]["replicas"], 9);
     let status = cluster.merge(&format!("{one}/status"), &json!({"status": {"replicas": 9}})).await;
@@ -131,7 +131,7 @@ async fn keys_and_values_are_upstreams() {
     );
 }
 
-/// As Kubernetes 1.37.2 answered for Pods: who made them has nothing to do with the quota's status.
+/// As Kubernetes 1.37.2 responded for Pods: their creator plays no part in the quota's status.
 #[tokio::test]
 async fn what_a_quota_has_used_up_is_the_api_servers_own() {
     let cluster = Cluster::start().await;
@@ -143,7 +143,7 @@ async fn what_a_quota_has_used_up_is_the_api_servers_own() {
     let counted = json!({"status": {"hard": {"configmaps": "2"}, "used": {"configmaps": "1"}}});
     let counted = cluster.merge(&format!("{quota}/status?fieldManager=counter"), &counted).await;
     assert_eq!(counted.status, 200, "{}", counted.text);
-    // Answered once the cache has it, from which admission reads.
+    // This returns once the quota is in the cache that admission reads.
     assert_eq!(cluster.get(&format!("{quota}?resourceVersion={}", counted.version())).await.status, 200);
     let made = cluster.post(&format!("{maps}?fieldManager=me"), &json!({"metadata": {"name": "x"}})).await;
     assert_eq!(made.status, 201, "{}", made.text);
@@ -161,7 +161,7 @@ async fn what_a_quota_has_used_up_is_the_api_servers_own() {
     assert_eq!(fields("me"), None);
 }
 
-/// As Kubernetes 1.37.2 answered: it tells an empty list from none where it refuses, and nowhere else.
+/// As Kubernetes 1.37.2 responded: it distinguishes an empty list from nil only when rejecting.
 #[tokio::test]
 async fn an_empty_list_is_refused_where_none_may_be_set_and_kept_nowhere() {
     let cluster = Cluster::start().await;
@@ -184,7 +184,7 @@ async fn an_empty_list_is_refused_where_none_may_be_set_and_kept_nowhere() {
     assert!(!made.text.contains("rules"), "{}", made.text);
 }
 
-/// As Kubernetes 1.37.2 answered: it keeps the text of the data, which a patch writes anew.
+/// As Kubernetes 1.37.2 responded: it stores the data's raw text, which a patch re-encodes.
 #[tokio::test]
 async fn the_data_of_a_revision_is_what_was_written() {
     let cluster = Cluster::start().await;
@@ -205,7 +205,7 @@ async fn the_data_of_a_revision_is_what_was_written() {
     let patched = cluster.merge(&web, &label).await;
     assert_eq!((patched.status, patched.message().as_str()), (422, why));
 
-    // What is written in Go has no blanks, and can be patched.
+    // JSON written by Go has no whitespace, so it can be patched.
     assert_eq!(cluster.send("POST", all, &[], &revision("go", "{\"b\":1,\"a\":\"< >\"}")).await.status, 201);
     let patched = cluster.merge(&format!("{all}/go"), &label).await;
     assert_eq!(patched.status, 200, "{}", patched.text);

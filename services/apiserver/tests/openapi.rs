@@ -1,4 +1,4 @@
-//! OpenAPI of custom resources, for programs and for kubectl.
+//! OpenAPI for custom resources, as used by API clients and kubectl.
 
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -51,7 +51,7 @@ async fn documents_follow_definitions() {
     assert_eq!(made.status, 201, "{}", made.text);
     let mut published = defined(&cluster, "com.example.v1.Foo", true).await;
     defined(&cluster, "com.example.v2.Foo", true).await;
-    // As upstream's test compares it: what it has beside the properties of all objects is what was written.
+    // Compare as upstream's test does: apart from the common properties, the schema is as it was written.
     let properties = published["properties"].as_object_mut().unwrap();
     properties.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
     published.as_object_mut().unwrap().remove("x-kubernetes-group-version-kind");
@@ -69,7 +69,7 @@ async fn documents_follow_definitions() {
     assert_eq!(patch["x-kubernetes-group-version-kind"]["kind"], "Foo");
     assert!(document["components"]["schemas"]["io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"].is_object());
 
-    // A version that is served no more is gone, the other is there.
+    // A version that is no longer served disappears, and the other remains.
     let mut versions = definition(&["v1", "v2"])["spec"]["versions"].take();
     versions[1]["served"] = json!(false);
     cluster.merge(&format!("{DEFINITIONS}/{FOOS}"), &json!({"spec": {"versions": versions}})).await;
@@ -81,7 +81,7 @@ async fn documents_follow_definitions() {
     assert!(swagger(&cluster).await == before, "nothing is left");
 }
 
-/// The names in a field of a document in protobuf, of which there may be several (gnostic's `OpenAPIv2.proto`).
+/// The names in a repeatable field of a protobuf document (gnostic's `OpenAPIv2.proto`).
 #[derive(Clone, PartialEq, prost::Message)]
 struct Document {
     #[prost(message, optional, tag = "9")]
@@ -120,7 +120,7 @@ async fn kubectl_explains_and_validates_custom_resources() {
     cluster.namespace("a").await;
     cluster.post(DEFINITIONS, &definition(&["v1"])).await;
     defined(&cluster, "com.example.v1.Foo", true).await;
-    // What upstream's test looks for.
+    // The lines that upstream's test expects.
     for (what, lines) in [
         ("foos", ["Foo CRD for Testing", "apiVersion\t<string>", "Specification of Foo"]),
         (

@@ -1,5 +1,5 @@
-//! Field managers and server-side apply, beyond what the golden record has. What is expected is what structured-merge-diff and
-//! apimachinery's `managedfields` do.
+//! Field managers and server-side apply, beyond the golden record. The expected behavior is that of
+//! structured-merge-diff and apimachinery's `managedfields`.
 
 use serde_json::{Value, json};
 use trireme_machinery::meta;
@@ -10,7 +10,7 @@ const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinition
 pub(crate) const V1: &str = "/apis/example.com/v1/widgets/w";
 pub(crate) const V2: &str = "/apis/example.com/v2/widgets/w";
 
-/// Applies a configuration. More of the query may follow the manager's name.
+/// Applies a configuration. Further query parameters may follow the manager's name.
 pub(crate) async fn apply(cluster: &Cluster, path: &str, manager: &str, config: &Value) -> Answer {
     let form = [("content-type", "application/apply-patch+yaml")];
     cluster.send("PATCH", &format!("{path}?fieldManager={manager}"), &form, config.to_string()).await
@@ -23,7 +23,7 @@ pub(crate) async fn applied(cluster: &Cluster, path: &str, manager: &str, config
     answer.json()
 }
 
-/// With whom an apply has its one conflict, and about what.
+/// The manager and field of an apply's single conflict.
 pub(crate) async fn conflict(cluster: &Cluster, path: &str, manager: &str, config: &Value) -> String {
     let answer = apply(cluster, path, manager, config).await;
     assert_eq!(answer.status, 409, "{}", answer.text);
@@ -42,7 +42,7 @@ pub(crate) fn entry<'a>(object: &'a Value, manager: &str) -> &'a Value {
     meta::managed_fields(object).iter().find(|entry| entry["manager"] == manager).unwrap_or(&Value::Null)
 }
 
-/// A version of Widgets whose spec has these numbers. v2 is stored.
+/// A version of Widgets whose spec has these numeric fields. v2 is the storage version.
 pub(crate) fn version(name: &str, numbers: &[&str]) -> Value {
     let numbers: Value = numbers.iter().map(|name| (*name, json!({"type": "integer", "maximum": 100}))).collect();
     let schema = json!({"type": "object", "properties": {"spec": {"type": "object", "properties": numbers}}});
@@ -53,7 +53,7 @@ pub(crate) fn version(name: &str, numbers: &[&str]) -> Value {
     })
 }
 
-/// Defines Widgets, for the first time or anew.
+/// Creates or updates the definition of Widgets.
 pub(crate) async fn define(cluster: &Cluster, versions: &[Value]) {
     let names = json!({"plural": "widgets", "kind": "Widget"});
     let definition = json!({

@@ -1,4 +1,4 @@
-//! Admission policies, and the conditions under which webhooks are asked.
+//! Admission policies, and the match conditions of webhooks.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use crate::hook::Hook;
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
-/// Puts a policy into force for what is written in a namespace, and waits until it is.
+/// Binds a policy to the writes in a namespace, and waits until it takes effect.
 async fn enforce(cluster: &Cluster, sort: &str, name: &str, spec: Value, bound: Value) {
     let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["CREATE", "UPDATE"], "resources": ["*", "*/scale"]});
     let mut policy = json!({"matchConstraints": {"resourceRules": [rule]}});
@@ -25,7 +25,7 @@ async fn enforce(cluster: &Cluster, sort: &str, name: &str, spec: Value, bound: 
     }
 }
 
-/// Tries until the answer has this status.
+/// Retries until the response has this status.
 async fn until(cluster: &Cluster, path: &str, object: &Value, status: u16) -> Answer {
     let path = format!("{path}?dryRun=All");
     let look = || async {
@@ -70,7 +70,7 @@ async fn what_a_policy_forbids_is_refused_however_it_is_written() {
     let refused =
         cluster.send("PATCH", &apply, &[("content-type", "application/apply-patch+yaml")], &config.to_string()).await;
     assert!(refused.message().ends_with("5 is too much"), "{}", refused.text);
-    // Policies judge no policies: one that is wrong can always be taken away.
+    // Policies do not apply to policies, so a broken one can always be deleted.
     assert_eq!(cluster.delete(&format!("{GROUP}/validatingadmissionpolicies/few")).await.status, 200);
     let made = until(&cluster, &maps, &map("y", json!({"n": "9"})), 201).await;
     assert_eq!(made.json()["data"]["n"], "9");

@@ -1,4 +1,4 @@
-//! Many write one object at once.
+//! Concurrent writes to one object.
 
 use futures::future::join_all;
 use serde_json::json;
@@ -13,7 +13,8 @@ async fn apply(cluster: &Cluster, path: &str, name: &str, manager: &str) -> Answ
     cluster.send("PATCH", &format!("{path}?fieldManager={manager}"), &form, body.to_string()).await
 }
 
-/// Who names no resourceVersion gets no conflict, and who finds the object made meanwhile updates it.
+/// An apply without a resourceVersion never conflicts, and one that loses the race to create updates the object
+/// instead.
 #[tokio::test]
 async fn of_many_applies_one_creates_and_all_are_kept() {
     let cluster = Cluster::start().await;

@@ -1,4 +1,4 @@
-//! What is refused, and that nothing is lost or changed by it. The words are those of the real kube-apiserver, asked.
+//! Rejected requests, which must not lose or change anything. The messages were recorded from the real kube-apiserver.
 
 use serde_json::{Value, json};
 
@@ -41,7 +41,7 @@ async fn what_is_no_delete_options_deletes_nothing() {
     let several = cluster.send("DELETE", &format!("{maps}/x"), &[], r#"{"dryRun":["All","y"]}"#).await;
     assert_eq!(several.status, 422, "{}", several.text);
     assert!(several.message().ends_with("dryRun: Unsupported value: [\"All\",\"y\"]: supported values: \"All\""));
-    // What names another version is still one.
+    // DeleteOptions with another apiVersion are still accepted.
     let body = r#"{"apiVersion":"v9","kind":"DeleteOptions"}"#;
     assert_eq!(cluster.send("DELETE", &format!("{maps}/x"), &[], body).await.status, 200);
     assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 404);
@@ -281,7 +281,7 @@ async fn a_timeout_is_a_duration_of_gos() {
         assert_eq!((refused.status, refused.message()), (400, told), "{}", refused.text);
     }
     assert_eq!(cluster.get(&format!("{maps}?timeout=-5s")).await.status, 200);
-    // As upstream's `WithRequestDeadline`, which leaves those alone that last.
+    // As upstream's `WithRequestDeadline`, which skips long-running requests.
     assert_eq!(cluster.get(&format!("{maps}?watch=1&timeoutSeconds=1&timeout=abc")).await.status, 200);
     // A token of another format.
     let refused = cluster.get(&format!("{maps}?continue=eyJ2IjoidjkiLCJydiI6MSwic3RhcnQiOiJ6enoifQ")).await;

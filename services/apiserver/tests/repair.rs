@@ -1,4 +1,4 @@
-//! Records of what Services hold, after somebody else wrote to the store.
+//! Repair of Service allocation records after another client wrote to the store.
 
 use std::time::Instant;
 
@@ -7,9 +7,9 @@ use trireme_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 
 use crate::harness::{Cluster, TIMEOUT};
 
-/// Beside the range of ports: it can't be given by chance.
+/// Outside the port range, so it cannot be allocated by chance.
 const LEAKED: &str = "/registry/ranges/nodeports/40001";
-/// The same, of a Service that may be on its way.
+/// The same, for a Service that may still be being created.
 const YOUNG: &str = "/registry/ranges/nodeports/40002";
 
 async fn is_there(cluster: &Cluster, key: &str) -> bool {
@@ -50,7 +50,7 @@ async fn records_of_ports_and_addresses_are_mended() {
         assert!(begun.elapsed() < TIMEOUT, "nothing is mended: {}", cluster.log());
     }
     assert!(is_there(&cluster, YOUNG).await);
-    // What was recorded anew is the Service's: it goes with it.
+    // The restored record belongs to the Service and is deleted with it.
     assert_eq!(cluster.delete("/api/v1/namespaces/default/services/s").await.status, 200);
     assert!(!is_there(&cluster, &port).await && !is_there(&cluster, &address).await);
 }

@@ -1,4 +1,4 @@
-//! Every route that discovery names asks who may take it, and is left in the audit log.
+//! Every route in discovery is authorized and recorded in the audit log.
 
 use std::collections::HashMap;
 
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use crate::harness::Cluster;
 
-/// How many requests are under way at once.
+/// The number of concurrent requests.
 const AT_ONCE: usize = 16;
 
-/// What can be asked of a resource, or of what is below its objects.
+/// A request that a resource or subresource supports.
 #[derive(Debug, Clone)]
 struct Route {
     group: String,
@@ -22,7 +22,7 @@ struct Route {
 }
 
 impl Route {
-    /// All that a group's version serves.
+    /// All routes that a group version serves.
     fn of(group_version: &str, document: &Value) -> Vec<Self> {
         let (group, version) = group_version.split_once('/').unwrap_or(("", group_version));
         let mut routes = Vec::new();
@@ -41,7 +41,7 @@ impl Route {
         routes
     }
 
-    /// The object that the path names: none where it is a collection.
+    /// The object name in the path; empty for a collection.
     fn name(&self) -> &'static str {
         let collection = matches!(self.verb.as_str(), "list" | "watch" | "create" | "deletecollection");
         if collection && self.subresource.is_empty() { "" } else { "x" }
@@ -50,7 +50,7 @@ impl Route {
     fn namespace(&self) -> &'static str {
         match (self.namespaced, self.resource.as_str()) {
             (true, _) => "a",
-            // A Namespace lies in itself.
+            // A Namespace counts as its own namespace.
             (false, "namespaces") => self.name(),
             (false, _) => "",
         }
@@ -81,7 +81,7 @@ impl Route {
         (method, path + query, body)
     }
 
-    /// What somebody without rights is told.
+    /// The error message for an unauthorized user.
     fn refusal(&self) -> String {
         let Self { group, verb, .. } = self;
         let kind = if group.is_empty() { self.resource.clone() } else { format!("{}.{group}", self.resource) };
@@ -99,7 +99,7 @@ impl Route {
         )
     }
 
-    /// What the audit log says it was about. What is made names itself in the body.
+    /// The expected object reference in the audit log. A create takes the name from its body.
     fn object(&self) -> Value {
         let name = if self.verb == "create" { "x" } else { self.name() };
         let namespace = self.namespace();
@@ -135,7 +135,7 @@ async fn every_route_is_authorized_and_audited() {
     let log = dir.path().join("audit");
     let cluster = Cluster::start_with(&[&format!("--audit-log-path={}", log.display())]).await;
     cluster.namespace("a").await;
-    // No Pod is taken without it.
+    // No Pod is admitted without this service account.
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let review = cluster.post("/apis/authentication.k8s.io/v1/selfsubjectreviews", &json!({})).await.json();
     let admin = review["status"]["userInfo"]["username"].as_str().unwrap().to_owned();
@@ -151,7 +151,7 @@ async fn every_route_is_authorized_and_audited() {
         let (admin, nobody) = (format!("admin-{index}"), format!("nobody-{index}"));
         let headers = [("content-type", form), ("audit-id", &*nobody), ("authorization", "")];
         let refused = cluster.send(method, &path, &headers, body).await;
-        // A watch goes on: nobody reads its end.
+        // A watch stays open, so its response is not read to the end.
         let allowed =
             cluster.open(method, &path, &[("content-type", form), ("audit-id", &*admin)], body).await.unwrap();
         let found = (refused.status, refused.message());
@@ -183,7 +183,7 @@ async fn every_route_is_authorized_and_audited() {
         for (id, user, decision) in [("admin", &*admin, "allow"), ("nobody", "system:anonymous", "forbid")] {
             let event = &events[&format!("{id}-{index}")];
             let mut object = route.object();
-            // Nobody's body is read who may not do what he asks for.
+            // The body of an unauthorized request is not read.
             if id == "nobody" && route.name().is_empty() {
                 object.as_object_mut().unwrap().remove("name");
             }

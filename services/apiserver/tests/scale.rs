@@ -1,4 +1,4 @@
-//! The scale subresource. What is expected is what upstream's `ScaleREST` and `ScaleHandler` do.
+//! The scale subresource. The expected behavior is that of upstream's `ScaleREST` and `ScaleHandler`.
 
 use serde_json::{Value, json};
 

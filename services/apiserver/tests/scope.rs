@@ -1,4 +1,4 @@
-//! What is served is what was authorized: no other name, and nothing outside of the namespace.
+//! A request returns only what was authorized: no other name, and nothing outside the namespace.
 
 use futures::StreamExt as _;
 use serde_json::json;

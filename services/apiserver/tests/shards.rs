@@ -1,4 +1,4 @@
-//! Lists and watches of some shards only, as workers that share the work ask for them.
+//! Lists and watches restricted to some shards, as sharded workers request them.
 
 use futures::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use crate::harness::{Cluster, TIMEOUT};
 
 const TEAMS: [&str; 8] = ["t0", "t1", "t2", "t3", "t4", "t5", "t6", "t7"];
 
-/// A namespace a team, with one ConfigMap in it; and the halves of all shards.
+/// Creates one namespace per team, each with one ConfigMap. Returns the two halves of the shard range.
 async fn teams(cluster: &Cluster) -> [Range; 2] {
     for team in TEAMS {
         let maps = cluster.namespace(team).await;
@@ -25,7 +25,7 @@ fn within(range: Range) -> Vec<&'static str> {
     TEAMS.into_iter().filter(|team| range.holds(team)).collect()
 }
 
-/// A selector in a query.
+/// Encodes a selector for a query.
 fn query(selector: &str) -> String {
     format!("shardSelector={}", selector.replace(' ', "%20").replace('|', "%7C"))
 }
@@ -45,14 +45,14 @@ async fn a_list_shows_the_shards_it_was_asked_for() {
         let list = cluster.get(&all).await.json();
         assert_eq!(field(&list, "namespace"), within(half));
         assert_eq!(list["metadata"]["shardInfo"], json!({"selector": half.to_string()}));
-        // Pages go on within the shards, and don't say how many are left: like those of any selector.
+        // Pagination stays within the shards and reports no remaining count, as with any selector.
         let first = cluster.get(&format!("{all}&limit=1")).await.json();
         assert!(first["metadata"].get("remainingItemCount").is_none());
         let token = first["metadata"]["continue"].as_str().unwrap();
         let rest = cluster.get(&format!("{all}&continue={token}")).await.json();
         assert_eq!(field(&rest, "namespace"), within(half)[1..]);
         assert_eq!(rest["metadata"]["shardInfo"], list["metadata"]["shardInfo"]);
-        // A Namespace is where its objects are.
+        // A Namespace is in the same shard as its objects.
         let namespaces = cluster.get(&format!("/api/v1/namespaces?{asked}")).await.json();
         let named: Vec<&str> = field(&namespaces, "name").into_iter().filter(|name| TEAMS.contains(name)).collect();
         assert_eq!(named, within(half));

@@ -1,4 +1,4 @@
-//! The first moments of a server, and servers that should not start.
+//! Server startup, and configurations that must fail to start.
 
 use serde_json::json;
 use trireme_proto::resources::v1::Request;
@@ -17,9 +17,9 @@ async fn who_comes_before_the_roles_are_there_waits() {
         resource: "pods".to_owned(),
         ..Request::default()
     };
-    // The scheduler's role is made by this very server.
+    // This server has just created the scheduler's role itself.
     door.list(pods).await.unwrap();
-    // Whoever may not, may not.
+    // Unauthorized users are still rejected.
     let mut other = cluster.door("user-alice").await;
     let secrets = Request {
         verb: "list".to_owned(),
@@ -28,7 +28,7 @@ async fn who_comes_before_the_roles_are_there_waits() {
         ..Request::default()
     };
     assert_eq!(other.list(secrets).await.unwrap_err().code(), tonic::Code::PermissionDenied);
-    // And a server that starts on what is there knows it as soon as it answers.
+    // A server that starts on existing data has loaded it by the time it responds.
     cluster.ready().await;
     cluster.kill_api();
     cluster.start_api(&[]);
@@ -53,7 +53,7 @@ async fn an_address_that_no_endpoint_can_have_needs_to_be_wanted() {
     let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
     assert_eq!(cluster.get(slices).await.json()["items"], json!([]));
 
-    // A server beside it that takes part leaves it out.
+    // Another server that does manage the endpoints omits this one.
     cluster.kill_api();
     cluster.start_api(&[]);
     cluster.ready().await;

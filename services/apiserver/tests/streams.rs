@@ -1,4 +1,4 @@
-//! Streams to a Pod pass to its node's kubelet and back.
+//! Streams to a Pod are proxied to and from its node's kubelet.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,14 +13,14 @@ use trireme_service::tls::{self, ClientAuth, Identity};
 use crate::harness::{Cluster, TIMEOUT};
 use crate::hook::{Hook, patched};
 
-/// A port that the Node `n1` has its kubelet at.
+/// A listener that acts as the kubelet of the Node `n1`.
 struct Kubelet {
     listener: TcpListener,
     tls: TlsAcceptor,
 }
 
 impl Kubelet {
-    /// Beside a Pod `p` of the namespace `a` on that Node.
+    /// Also creates a Pod `p` in the namespace `a` on that Node.
     async fn of(cluster: &Cluster) -> Self {
         let identity = Identity::from_files(cluster.pki("apiserver.crt"), cluster.pki("apiserver.key")).unwrap();
         let tls = tls::server_config(&identity, &ClientAuth::None, &["http/1.1"]).unwrap().into();
@@ -40,7 +40,7 @@ impl Kubelet {
         Self { listener, tls }
     }
 
-    /// The next request's head, and its connection.
+    /// The next request's headers, and its connection.
     async fn asked(&self) -> (String, TlsStream<TcpStream>) {
         let (tcp, _) = timeout(TIMEOUT, self.listener.accept()).await.expect("the kubelet is not asked").unwrap();
         let mut stream = self.tls.accept(tcp).await.unwrap();
@@ -48,7 +48,7 @@ impl Kubelet {
     }
 }
 
-/// Reads a head, in lower case.
+/// Reads an HTTP head and lower-cases it.
 async fn head(stream: &mut (impl AsyncRead + Unpin)) -> String {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
@@ -57,7 +57,7 @@ async fn head(stream: &mut (impl AsyncRead + Unpin)) -> String {
     String::from_utf8(head).unwrap().to_lowercase()
 }
 
-/// Whether four bytes that are written to one end come out at the other.
+/// Checks that four bytes written to one end arrive at the other.
 macro_rules! passes {
     ($from:expr, $to:expr, $bytes:expr) => {
         $from.write_all($bytes).await.unwrap();
@@ -72,7 +72,7 @@ macro_rules! passes {
 async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
     let cluster = Cluster::start().await;
     let kubelet = Kubelet::of(&cluster).await;
-    // What kubectl sends before 1.31, and since; the tunnel is that of port-forward.
+    // The protocols that kubectl uses before and since 1.31. The tunnel is that of port-forward.
     for (ask, protocol, asked) in [
         (
             "POST /api/v1/namespaces/a/pods/p/exec?command=ls&stdout=true",
@@ -114,12 +114,12 @@ async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
             assert!(told.contains(&format!("\r\n{line}\r\n")), "{line}: {told}");
             assert!(answer.contains(&format!("\r\n{line}\r\n")), "{line}: {answer}");
         }
-        // The first frame of a client: a stream is opened. Nothing of it is text.
+        // A client's first frame, which opens a stream. It is binary data.
         passes!(client, stream, b"\x80\x03\x00\x01");
         passes!(stream, client, b"\x80\x03\x00\x02");
         drop(client);
         let end = timeout(TIMEOUT, stream.read(&mut [0; 4])).await.expect("the kubelet's connection stays");
-        // Whether the end comes in order is not asked here.
+        // It does not matter here whether the connection closes cleanly.
         assert!(!matches!(end, Ok(1..)), "{end:?}");
     }
 }
@@ -193,7 +193,7 @@ async fn a_token_among_the_protocols_ends_here() {
     assert!(!told.contains("bearer"), "{told}");
 }
 
-/// Asks for a WebSocket with the key of RFC 6455's example.
+/// Requests a WebSocket with the example key from RFC 6455.
 async fn websocket(cluster: &Cluster, path: &str, header: &str) -> tokio_rustls::client::TlsStream<TcpStream> {
     let mut client = cluster.connect().await;
     let request = format!(
@@ -209,7 +209,7 @@ const TEXT: u8 = 0x81;
 const BINARY: u8 = 0x82;
 const CLOSE: u8 = 0x88;
 
-/// The first byte of a frame, and what it carries.
+/// A frame's first byte and its payload.
 async fn frame(stream: &mut (impl AsyncRead + Unpin)) -> (u8, Vec<u8>) {
     let first = timeout(TIMEOUT, stream.read_u8()).await.expect("no frame comes").unwrap();
     let length = match stream.read_u8().await.unwrap() {

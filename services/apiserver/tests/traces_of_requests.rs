@@ -1,4 +1,4 @@
-//! What is left of a request: metrics and audit events.
+//! The metrics and audit events of requests.
 
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ async fn refused_requests_are_counted_and_audited() {
     assert_eq!(stranger.status, 401);
     let odd = cluster.send("GET", "/api/v1/nodes", &[("accept", "application/odd")], "").await;
     assert_eq!(odd.status, 406);
-    // Who may not ask at all learns nothing else.
+    // An unauthenticated client gets no other error.
     let headers = [("authorization", "Bearer wrong"), ("accept", "application/odd")];
     assert_eq!(cluster.send("GET", "/api/v1/nodes", &headers, "").await.status, 401);
 

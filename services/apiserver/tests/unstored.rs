@@ -1,4 +1,4 @@
-//! Admission of what is created and stored nowhere.
+//! Admission of objects that are created but never stored.
 
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ async fn plugins_are_asked_about_reviews() {
     }
 }
 
-/// As upstream's handlers do: mutation, then what is wrong with the body, then those who judge it.
+/// In the order of upstream's handlers: mutation, body validation, then validating admission.
 #[tokio::test]
 async fn a_body_is_checked_and_judged_as_webhooks_left_it() {
     let cluster = Cluster::start().await;

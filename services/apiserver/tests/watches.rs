@@ -25,7 +25,7 @@ async fn a_watch_tells_what_enters_and_leaves_its_selection() {
     let first = watch.next().await.unwrap();
     assert_eq!((first["type"].as_str(), &first["object"]), (Some("ADDED"), &entered.json()));
     assert_eq!(watch.change().await, change("MODIFIED", "x"));
-    // The object as it was in the selection, at the version in which it left.
+    // The event has the object as it last matched, with the version at which it stopped matching.
     let gone = watch.next().await.unwrap();
     assert_eq!(gone["type"], "DELETED");
     assert_eq!(gone["object"]["metadata"]["labels"]["tier"], "front");

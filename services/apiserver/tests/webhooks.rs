@@ -1,4 +1,4 @@
-//! Admission webhooks: who is asked about a write, and what becomes of it.
+//! Admission webhooks: which are called for a write, and the outcome.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use crate::hook::{Hook, patched};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
-/// Creates a configuration of one webhook, which is asked about ConfigMaps unless `more` says otherwise.
+/// Creates a configuration with one webhook, which matches ConfigMaps unless `more` overrides that.
 async fn configure(cluster: &Cluster, resource: &str, name: &str, client: Value, more: &Value) -> Answer {
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"], "resources": ["configmaps"]});
     let mut webhook = json!({
@@ -53,7 +53,7 @@ async fn objects_are_changed_in_turn_and_judged_as_they_became() {
         _ => Some(json!({"allowed": true, "warnings": ["seen"]})),
     })
     .await;
-    // By the names of their configurations, whatever came first.
+    // Webhooks run in order of configuration name, not of creation.
     mutating(&cluster, "b-second", hook.at("/second"), &json!({})).await;
     mutating(&cluster, "a-first", hook.at("/first"), &json!({"reinvocationPolicy": "IfNeeded"})).await;
     validating(&cluster, "judge", hook.at("/judge"), &json!({})).await;
@@ -62,7 +62,7 @@ async fn objects_are_changed_in_turn_and_judged_as_they_became() {
     assert_eq!(made.status, 201, "{}", made.text);
     assert_eq!(made.json()["data"], json!({"own": "1", "first": "done", "second": "done"}));
     assert_eq!(made.headers["warning"], "299 - \"seen\"");
-    // The first is asked again, because the second changed something after it; the second only once.
+    // The first is reinvoked because the second changed the object after it. The second is called once.
     assert_eq!((hook.asked("/first").len(), hook.asked("/second").len()), (2, 1));
     let judged = hook.asked("/judge");
     assert_eq!(judged[0]["object"]["data"]["second"], "done");
@@ -76,7 +76,7 @@ async fn objects_are_changed_in_turn_and_judged_as_they_became() {
     assert_eq!(judged.len(), 2, "a refusal is not asked for twice");
     assert_eq!((&judged[1]["operation"], &judged[1]["oldObject"]["data"]["bad"]), (&json!("UPDATE"), &Value::Null));
 
-    // The first wants to add to what goes, and there is no object to add to.
+    // The first webhook returns a patch, but a delete has no object to patch.
     let refused = cluster.delete(&format!("{maps}/x")).await;
     let why = "attempted to modify the object, which is not supported for this operation";
     let why = format!("Internal error occurred: admission webhook \"a-first.example.com\" {why}");
@@ -91,7 +91,7 @@ async fn objects_are_changed_in_turn_and_judged_as_they_became() {
     assert_eq!(gone["options"]["kind"], "DeleteOptions");
 }
 
-/// What the conformance tests do with Pods: a patch is defaulted like a client's own words.
+/// As in the conformance tests with Pods: a patched object is defaulted like a request body.
 #[tokio::test]
 async fn what_a_webhook_adds_to_a_pod_gets_its_defaults() {
     let cluster = Cluster::start().await;
@@ -112,7 +112,7 @@ async fn what_a_webhook_adds_to_a_pod_gets_its_defaults() {
     assert_eq!(made.status, 201, "{}", made.text);
     let added = &made.json()["spec"]["initContainers"][0];
     assert_eq!(added["terminationMessagePolicy"], "File");
-    // The API server's own plugins run again, so that it has the account's token like the others.
+    // The built-in plugins run again, so the added container mounts the service account token like the others.
     assert_eq!(added["volumeMounts"], made.json()["spec"]["containers"][0]["volumeMounts"]);
     assert!(added["volumeMounts"].is_array(), "{added}");
 }
@@ -224,7 +224,7 @@ async fn a_webhook_learns_who_calls_where_the_configuration_says_it() {
     let made = cluster.post(&maps, &map("x", &json!({}))).await;
     assert_eq!(made.status, 201, "{}", made.text);
     assert_eq!(hook.asked("/").len(), 1);
-    // The other plugin was told nothing, and calls as nobody.
+    // The other plugin has no configuration, so it calls without credentials.
     mutating(&cluster, "change", hook.at("/"), &json!({})).await;
     let refused = cluster.post(&maps, &map("y", &json!({}))).await;
     assert_eq!((refused.status, refused.reason().as_str()), (500, "InternalError"), "{}", refused.text);

@@ -57,7 +57,7 @@ pub struct Args {
     pub(crate) pod_names: PodNames,
 }
 
-/// An address with a port, 53 unless it says one.
+/// Parses an address with an optional port, which defaults to 53.
 fn upstream(text: &str) -> Result<SocketAddr, String> {
     let alone = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53));
     alone.or_else(|_| text.parse()).map_err(|_| "an address such as 192.0.2.1 or 192.0.2.1:5353".to_owned())
@@ -70,10 +70,10 @@ impl Args {
         &self.common
     }
 
-    /// This instance's name: as given, else the host's; in lower case.
+    /// This instance's name in lower case: the one given, or else the hostname.
     ///
     /// # Errors
-    /// When neither says one.
+    /// Neither is available.
     pub fn host(&self) -> Result<String, Error> {
         Ok(trireme_service::node_name(self.hostname_override.as_deref())?)
     }
@@ -81,7 +81,7 @@ impl Args {
     /// The options of the zone.
     ///
     /// # Errors
-    /// The domain is none.
+    /// The domain is invalid.
     pub fn zone(&self) -> Result<Options, Error> {
         let refused = |reason: String| {
             let value = self.cluster_domain.clone();

@@ -10,20 +10,20 @@ pub enum Error {
     Flag {
         /// The flag.
         flag: &'static str,
-        /// As it was given.
+        /// The value as given.
         value: String,
         /// What is wrong with it.
         reason: String,
     },
-    /// The address can't be listened at.
+    /// The address cannot be bound.
     #[error("cannot listen at {address}: {source} (the port is --port, the address --bind-address)")]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The Service that is found by Pods is not where they ask.
+    /// The DNS Service's cluster IP is not the address that Pods query.
     #[error(
         "the Service kube-system/kube-dns has the cluster IP {there}, but Pods are to ask {wanted} (--cluster-dns): delete \
          the Service, or name its address"
@@ -31,10 +31,10 @@ pub enum Error {
     Elsewhere {
         /// The Service's addresses.
         there: String,
-        /// The one that this instance was told.
+        /// The address that this instance was configured with.
         wanted: IpAddr,
     },
-    /// The API server can't be reached the way the flags say.
+    /// The API server cannot be reached as configured.
     #[error(transparent)]
     Client(#[from] trireme_client::Error),
     /// The harness failed.

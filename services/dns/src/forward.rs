@@ -18,32 +18,32 @@ use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::system_conf::parse_resolv_conf;
 use tokio::sync::Semaphore;
 
-/// A Pod's resolver gives up after five seconds; by then the next server must have been asked.
+/// A Pod's resolver gives up after five seconds, so the next upstream must be tried before then.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// So many questions wait for other resolvers at a time; what comes beyond is refused at once.
+/// The maximum number of forwarded queries in flight; further ones are refused immediately.
 const MOST: usize = 1000;
-/// How many answers are kept.
+/// The cache's capacity in responses.
 const KEPT: u64 = 4096;
-/// How often the resolv.conf is looked at.
+/// The interval between checks of the resolv.conf.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// Whom to ask.
+/// The source of the upstream resolvers.
 #[derive(Clone, Debug)]
 pub enum Upstreams {
     /// The name servers of this resolv.conf.
     File(PathBuf),
-    /// These.
+    /// An explicit list.
     Named(Vec<SocketAddr>),
 }
 
-/// What others say of a question.
+/// An upstream response.
 #[derive(Debug, Default, PartialEq)]
 pub struct Told {
-    /// How it ended.
+    /// The response code.
     pub code: ResponseCode,
     /// The records.
     pub records: Vec<Record>,
-    /// What stands beside the absence of records.
+    /// The authority section of a negative response.
     pub authority: Vec<Record>,
 }
 
@@ -53,19 +53,19 @@ impl Told {
     }
 }
 
-/// The way to other resolvers.
+/// The client for the upstream resolvers.
 #[derive(Debug)]
 pub struct Forwarder {
     upstreams: Upstreams,
-    /// Addresses that lead back here: asking them would never end.
+    /// This server's own addresses; forwarding to them would loop.
     own: Vec<SocketAddr>,
-    /// None: there is nobody to ask.
+    /// `None` if there are no upstreams.
     resolver: ArcSwapOption<TokioResolver>,
     room: Semaphore,
 }
 
 impl Forwarder {
-    /// Asks these, but for those at one of `own`. Of a file, [`Self::follow`] reads them.
+    /// Forwards to these upstreams, except those in `own`. For a file, [`Self::follow`] reads them.
     #[must_use]
     pub fn new(upstreams: Upstreams, own: Vec<SocketAddr>) -> Self {
         let forwarder = Self { upstreams, own, resolver: ArcSwapOption::empty(), room: Semaphore::new(MOST) };
@@ -75,20 +75,20 @@ impl Forwarder {
         forwarder
     }
 
-    /// Keeps to the resolv.conf, if there is one to keep to.
+    /// Reloads the resolv.conf when it changes, if one is configured.
     pub async fn follow(&self) {
         let Upstreams::File(path) = &self.upstreams else { return };
         let mut known = None;
         loop {
             match tokio::fs::read(path).await {
                 Ok(text) if known.as_ref() != Some(&text) => {
-                    // One that names nobody is refused.
+                    // The parser rejects a file without name servers.
                     let listed = parse_resolv_conf(&text).map(|(config, _)| config.name_servers().to_vec());
                     self.ask_at(listed.unwrap_or_default());
                     known = Some(text);
                 }
                 Ok(_) => {}
-                // The servers that were known stay.
+                // Keep the previous servers.
                 Err(error) => tracing::debug!(path = %path.display(), %error, "cannot be read"),
             }
             tokio::time::sleep(LOOK).await;
@@ -110,7 +110,7 @@ impl Forwarder {
         self.resolver.store(resolver.ok().map(Arc::new));
     }
 
-    /// Asks the others.
+    /// Forwards a query.
     pub async fn ask(&self, name: &Name, kind: RecordType) -> Told {
         let Some(resolver) = self.resolver.load_full() else { return Told::failed(ResponseCode::ServFail) };
         let Ok(_room) = self.room.try_acquire() else {
@@ -152,7 +152,7 @@ fn build(servers: &[NameServerConfig]) -> Result<TokioResolver, NetError> {
     options.timeout = TIMEOUT;
     options.attempts = 1;
     options.cache_size = KEPT;
-    // Who asks has read its own hosts file, and is not to get this machine's.
+    // The client has read its own hosts file, and must not get this host's entries.
     options.use_hosts_file = ResolveHosts::Never;
     builder.build()
 }

@@ -20,18 +20,18 @@ use crate::view::{SERVICE_NAME, World};
 
 /// The Service's namespace.
 const NAMESPACE: &str = "kube-system";
-/// Its name, which clients of Kubernetes know.
+/// The Service's conventional name.
 const NAME: &str = "kube-dns";
-/// What the Lease of an instance says that it is.
+/// The role in an instance's Lease.
 pub const ROLE: &str = "dns";
-/// The label that says who keeps a slice, and that it is us.
+/// The label that marks a slice as managed by this server.
 const KEPT_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "dns.trireme.dev");
-/// How often everything is looked at again.
+/// The resync period.
 const PERIOD: Duration = Duration::from_secs(10);
-/// When to try again what never worked yet: a cluster that starts has no roles at first.
+/// The retry delay until the first success. A starting cluster has no roles at first.
 const SOON: Duration = Duration::from_millis(500);
 
-/// Where an instance answers.
+/// An instance's serving address.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// Its name.
@@ -44,7 +44,7 @@ pub struct Place {
     pub cluster_ip: IpAddr,
 }
 
-/// Keeps Service and slice.
+/// Maintains the Service and this instance's slice.
 pub struct Registrar {
     place: Place,
     world: World,
@@ -55,7 +55,7 @@ pub struct Registrar {
 }
 
 impl Registrar {
-    /// Nothing is written yet.
+    /// Creates a registrar, without writing anything.
     #[must_use]
     pub fn new(client: &Client, place: Place, world: World) -> Self {
         Self {
@@ -68,7 +68,7 @@ impl Registrar {
         }
     }
 
-    /// Keeps everything as it should be, for ever. `registered` passes once it was.
+    /// Reconciles forever. `registered` passes after the first success.
     pub async fn keep(&mut self, registered: &Flag) {
         let mut told = String::new();
         loop {
@@ -77,7 +77,7 @@ impl Registrar {
                     registered.pass();
                     told.clear();
                 }
-                // What was written stays written: this instance answers, unless nobody asks there.
+                // The earlier registration remains valid, unless Pods query another address.
                 Err(error) if registered.get() && !matches!(error, Error::Elsewhere { .. }) => {
                     tracing::debug!(%error, "failed to reconcile the DNS endpoints")
                 }
@@ -94,16 +94,16 @@ impl Registrar {
         }
     }
 
-    /// Makes everything what it should be.
+    /// Reconciles once.
     ///
     /// # Errors
-    /// The API server refused or is away, or the Service has another address than Pods ask.
+    /// The API server rejected a request or is unavailable, or the Service's address is not the one that Pods query.
     pub async fn round(&mut self) -> Result<(), Error> {
         context::untraced(async {
             let service = self.world.service(NAMESPACE, NAME);
             service.as_ref().map_or(Ok(()), |service| is_asked(service, self.place.cluster_ip))?;
             match service {
-                // Its endpoints are found by its selector: we are among them, or not wanted.
+                // Its selector determines its endpoints, which either include this instance or deliberately do not.
                 Some(service) if has_selector(&service) => return Ok(()),
                 Some(_) => {}
                 None => unless_exists(self.services.create(&PostParams::default(), &wanted(&self.place)).await)?,
@@ -137,7 +137,8 @@ impl Registrar {
             }
             tracing::info!(host, "removed the endpoint of an instance whose lease expired");
             unless_gone(self.slices.delete(&slice_name(&host), &DeleteParams::default()).await)?;
-            // Last, so that the slice is found again if this ends in between; not if the instance woke up by now.
+            // Delete the Lease last, so that the slice is found again after an interruption, and only if it has not
+            // been renewed since.
             let as_read = Preconditions {
                 uid: lease.metadata.uid.clone(),
                 resource_version: lease.metadata.resource_version.clone(),
@@ -148,10 +149,10 @@ impl Registrar {
         Ok(())
     }
 
-    /// Takes this instance out of the Service's endpoints.
+    /// Removes this instance from the Service's endpoints.
     ///
     /// # Errors
-    /// The API server refused or is away.
+    /// The API server rejected the request or is unavailable.
     pub async fn leave(&self) -> Result<(), Error> {
         context::untraced(async {
             unless_gone(self.slices.delete(&slice_name(&self.place.host), &DeleteParams::default()).await)?;
@@ -188,7 +189,7 @@ fn labels(all: &[(&str, &str)]) -> Option<BTreeMap<String, String>> {
     Some(all.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
 }
 
-/// Whether Pods find the Service where they ask.
+/// Checks that the Service has the address that Pods query.
 fn is_asked(service: &Service, wanted: IpAddr) -> Result<(), Error> {
     let spec = service.spec.as_ref();
     let mut there: Vec<&str> = spec
@@ -203,7 +204,7 @@ fn is_asked(service: &Service, wanted: IpAddr) -> Result<(), Error> {
     Err(Error::Elsewhere { there: there.join(", "), wanted })
 }
 
-/// The Service that Pods ask.
+/// The desired DNS Service.
 fn wanted(place: &Place) -> Service {
     let port = |name: &str, protocol: &str| ServicePort {
         name: Some(name.to_owned()),
@@ -264,7 +265,7 @@ fn is_same(there: &EndpointSlice, wanted: &EndpointSlice) -> bool {
         && there.ports == wanted.ports
 }
 
-/// Which instances gave no sign of life, by this machine's own clock.
+/// Tracks which instances have stopped renewing their Leases, by this host's clock.
 #[derive(Debug, Default)]
 struct Silence(HashMap<String, Seen>);
 
@@ -276,8 +277,8 @@ struct Seen {
 }
 
 impl Silence {
-    /// Notes what was read; the holders that were silent for the Lease's duration, with their Leases. Only time between
-    /// reads that follow one another counts: while nothing could be read, nobody could renew either.
+    /// Records the Leases that were read, and returns the holders that have not renewed for a Lease's duration, with
+    /// their Leases. Only time between consecutive successful reads counts, since renewals also fail during an outage.
     fn read<'a>(&mut self, leases: &'a [Lease], now: Instant) -> Vec<(String, &'a Lease)> {
         let mut silent = Vec::new();
         let mut seen = HashMap::new();
@@ -306,7 +307,7 @@ mod tests {
         lease
     }
 
-    /// Pods ask the address that their kubelet was told, whatever the Service's is.
+    /// Pods query the address that their kubelet is configured with, regardless of the Service's.
     #[test]
     fn a_service_with_another_address_is_not_where_pods_ask() {
         let place = |address: &str| Place {
@@ -339,7 +340,7 @@ mod tests {
         assert_eq!(silent_after, Some(synced::DURATION));
     }
 
-    /// While the API server is away nobody can renew.
+    /// No instance can renew while the API server is unavailable.
     #[test]
     fn time_without_reads_does_not_count() {
         let mut silence = Silence::default();

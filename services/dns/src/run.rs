@@ -17,15 +17,15 @@ use crate::view::Informers;
 use crate::zone::{PodNames, Zone};
 use crate::{Args, Error};
 
-/// After this instance left the endpoints it goes on answering for as long: until every node's rules have followed.
+/// How long this instance keeps serving after leaving the endpoints, so that every node's rules can catch up.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// How long leaving may take, and the last answers after it.
+/// The timeout for deregistering, and for the last responses afterwards.
 const LEAVING: Duration = Duration::from_secs(2);
 
-/// Answers until the shutdown.
+/// Serves until shutdown.
 ///
 /// # Errors
-/// When a flag is wrong, or an address is taken.
+/// A flag is invalid, or an address is in use.
 pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let options = args.zone()?;
     let host = args.host()?;
@@ -66,7 +66,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     if let Some((registrar, _)) = &registrar {
         match timeout(LEAVING, registrar.leave()).await {
             Ok(Ok(())) => sleep(FAREWELL).await,
-            // Without an API server no rules would follow.
+            // Without an API server the rules would not be updated anyway.
             Ok(Err(error)) => tracing::debug!(%error, "failed to remove this instance's endpoint"),
             Err(_) => tracing::debug!("timed out removing this instance's endpoint"),
         }
@@ -75,7 +75,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Addresses under which a resolver would be this one.
+/// The addresses at which an upstream resolver would be this server itself.
 fn ways_back(args: &Args, address: SocketAddr) -> Vec<SocketAddr> {
     let mut ways = vec![SocketAddr::new(args.cluster_dns, 53), address];
     ways.extend(args.advertise_address.map(|ip| SocketAddr::new(ip, args.port)));
@@ -85,7 +85,7 @@ fn ways_back(args: &Args, address: SocketAddr) -> Vec<SocketAddr> {
     ways
 }
 
-/// Where Pods reach this instance; `None`: it is to keep out of the Service's endpoints.
+/// Where Pods reach this instance; `None` if it should not register as an endpoint.
 fn place(args: &Args, host: &str, local: SocketAddr) -> Result<Option<Place>, Error> {
     if !args.register {
         return Ok(None);
@@ -98,8 +98,8 @@ fn place(args: &Args, host: &str, local: SocketAddr) -> Result<Option<Place>, Er
     Ok(Some(Place { host, address, port, cluster_ip }))
 }
 
-/// Tells in a Lease up to which revision answers contain everything. They are given out of the informers' stores, so that
-/// is what those have seen.
+/// Reports in a Lease the revision up to which responses are current. They are served from the informers' stores, so
+/// this is the revision that those have seen.
 fn say_how_far(client: &Client, host: String, informers: &Informers, tasks: &Tasks) {
     let settings = synced::Settings { role: ROLE, host, nodes: None, clock: Clock::system() };
     let (asking, known) = (client.clone(), informers.clone());

@@ -20,26 +20,26 @@ use crate::Error;
 use crate::forward::Forwarder;
 use crate::zone::Zone;
 
-/// The longest answer over UDP that passes every network whole, whatever the client would take.
+/// The largest UDP response that crosses any network unfragmented, whatever size the client advertises.
 const LONGEST: u16 = 1232;
-/// A TCP client that says nothing for so long is left.
+/// The idle timeout of a TCP client.
 const IDLE: Duration = Duration::from_secs(10);
-/// So many answers wait for a slow TCP client.
+/// The number of responses buffered for a slow TCP client.
 const UNREAD: usize = 32;
 
-/// Answers questions.
+/// The DNS request handler.
 pub struct Names {
     zone: Zone,
     forwarder: Arc<Forwarder>,
-    /// Whether the cluster's objects are all known.
+    /// Whether the informers have synced.
     synced: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// What is answered.
+/// A response.
 #[derive(Debug, Default)]
 struct Reply {
     code: ResponseCode,
-    /// It is about a name of the cluster.
+    /// Whether the name belongs to the cluster.
     own: bool,
     answers: Vec<Record>,
     authority: Vec<Record>,
@@ -53,16 +53,16 @@ impl Reply {
 }
 
 impl Names {
-    /// Answers out of the zone once `synced` says so, and from others what is not in it.
+    /// Serves from the zone once `synced` returns true, and forwards names outside it.
     #[must_use]
     pub fn new(zone: Zone, forwarder: Arc<Forwarder>, synced: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self { zone, forwarder, synced: Box::new(synced) }
     }
 
-    /// Listens at an address, over UDP and TCP. With port 0 both get the same free one; the address is told.
+    /// Listens on UDP and TCP, and returns the bound address. With port 0, both get the same free port.
     ///
     /// # Errors
-    /// The address is taken.
+    /// The address is in use.
     pub async fn listen(self, address: SocketAddr) -> Result<(Server<Self>, SocketAddr), Error> {
         let failed = |source| Error::Listen { address, source };
         let listener = TcpListener::bind(address).await.map_err(failed)?;
@@ -92,11 +92,11 @@ impl Names {
     async fn answer(&self, name: &Name, kind: RecordType) -> Reply {
         let synced = (self.synced)();
         if !synced && self.zone.domain().zone_of(name) {
-            // What is not known yet may be there nevertheless.
+            // The name may exist, although the informers have not seen it yet.
             return Reply { code: ResponseCode::ServFail, own: true, ..Reply::default() };
         }
         if !synced && kind == RecordType::PTR {
-            // The address may be a Service's or a Pod's, which no resolver beyond the cluster has ever heard of.
+            // The address may belong to a Service or Pod, which no upstream resolver knows.
             return Reply::refused(ResponseCode::ServFail);
         }
         let Some(answer) = self.zone.answer(name, kind).filter(|_| synced) else {
@@ -116,7 +116,7 @@ impl Names {
             if !reply.answers.iter().any(|record| record.record_type() == kind) {
                 reply.authority.push(self.zone.authority());
             }
-            // Clients take the first address: each gets another one.
+            // Clients use the first address, so vary the order.
             if matches!(kind, RecordType::A | RecordType::AAAA) {
                 let aliases = reply.answers.iter().take_while(|record| record.record_type() != kind).count();
                 reply.answers[aliases..].shuffle(&mut rand::rng());
@@ -125,7 +125,7 @@ impl Names {
         reply
     }
 
-    /// Counts by `CoreDNS`' names, so that its dashboards show this server too.
+    /// Uses `CoreDNS`' metric names, so that its dashboards work for this server too.
     fn count(&self, request: &Request, reply: &Reply, took: Duration) {
         let zone = if reply.own { self.zone.domain().to_ascii() } else { ".".to_owned() };
         let kind = match request.queries.queries() {

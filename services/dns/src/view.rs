@@ -15,24 +15,24 @@ const SERVICE: &str = "service";
 /// The index of Services, slices and Pods by address.
 const ADDRESS: &str = "address";
 
-/// The cluster's objects. Reading never waits, and goes on while the API server is away.
+/// The cluster's objects. Reads never block, and keep working while the API server is unavailable.
 #[derive(Clone, Debug)]
 pub struct World {
     services: Store<Service>,
     slices: Store<EndpointSlice>,
     namespaces: Store<Namespace>,
-    /// Only where Pods are looked at.
+    /// Present only if Pods are watched.
     pods: Option<Store<Pod>>,
 }
 
-/// What a Service's names lead to: its cluster IP, or one address of an endpoint.
+/// What a Service's names resolve to: its cluster IP, or one address of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The endpoint's name below the Service's; none: the Service itself.
+    /// The endpoint's label under the Service's name; `None` for the Service itself.
     pub label: Option<String>,
-    /// Where it is.
+    /// Its address.
     pub address: IpAddr,
-    /// What it listens at.
+    /// Its ports.
     pub ports: Arc<[Port]>,
 }
 
@@ -57,7 +57,7 @@ impl Port {
     }
 }
 
-/// The informers that keep a [`World`].
+/// The informers that maintain a [`World`].
 #[derive(Clone, Debug)]
 pub struct Informers {
     /// All Services.
@@ -66,12 +66,12 @@ pub struct Informers {
     pub slices: Informer<EndpointSlice>,
     /// All Namespaces.
     pub namespaces: Informer<Namespace>,
-    /// All Pods, where they are looked at.
+    /// All Pods, if they are watched.
     pub pods: Option<Informer<Pod>>,
 }
 
 impl Informers {
-    /// Starts to follow.
+    /// Starts the informers.
     #[must_use]
     pub fn start(client: &Client, with_pods: bool, tasks: &Tasks) -> Self {
         let pods = || {
@@ -89,7 +89,7 @@ impl Informers {
         }
     }
 
-    /// What they know.
+    /// A view of their stores.
     #[must_use]
     pub fn world(&self) -> World {
         World {
@@ -117,7 +117,7 @@ impl Informers {
         }
     }
 
-    /// Waits until everything that was written before this call is in the stores; up to which revision that is.
+    /// Waits until everything written before this call is in the stores, and returns that revision.
     pub async fn seen(&self, client: &Client) -> i64 {
         let pods = async {
             match &self.pods {
@@ -136,7 +136,7 @@ impl Informers {
 }
 
 impl World {
-    /// A world that nobody keeps, with these objects: for tests.
+    /// A static world with these objects, for tests.
     #[must_use]
     pub fn of(services: Vec<Service>, slices: Vec<EndpointSlice>, namespaces: Vec<Namespace>, pods: Vec<Pod>) -> Self {
         Self {
@@ -172,7 +172,7 @@ impl World {
         self.slices.find(namespace, name)
     }
 
-    /// The ready endpoints of a Service, one target an address.
+    /// The ready endpoints of a Service, one target per address.
     #[must_use]
     pub fn endpoints(&self, namespace: &str, service: &str) -> Vec<Target> {
         let mut targets: Vec<Target> = Vec::new();
@@ -211,11 +211,11 @@ impl World {
     }
 }
 
-/// The addresses that a Service has of its own; a headless one has none.
+/// A Service's cluster IPs; a headless Service has none.
 #[must_use]
 pub fn cluster_ips(service: &Service) -> Vec<IpAddr> {
     let Some(spec) = &service.spec else { return Vec::new() };
-    // A server before dual stack gives the one address only.
+    // An API server from before dual stack sets only the single address.
     let all = spec.cluster_ips.as_ref().filter(|all| !all.is_empty());
     let texts = all.map_or_else(|| spec.cluster_ip.iter().collect::<Vec<_>>(), |all| all.iter().collect());
     texts.into_iter().filter_map(|ip| ip.parse().ok()).collect()
@@ -230,8 +230,8 @@ pub fn cluster_targets(service: &Service) -> Vec<Target> {
     cluster_ips(service).into_iter().map(|address| Target { label: None, address, ports: ports.clone() }).collect()
 }
 
-/// The endpoints that take connections, each with every address it has. Of a Service that publishes addresses that are
-/// not ready the slice says that they are.
+/// The ready endpoints, each with all its addresses. If a Service publishes not-ready addresses, its slices mark them
+/// as ready.
 fn ready(slice: &EndpointSlice) -> impl Iterator<Item = (&Endpoint, IpAddr)> {
     let takes = |endpoint: &&Endpoint| endpoint.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true);
     slice
@@ -259,7 +259,7 @@ fn address_label(address: IpAddr) -> String {
     label
 }
 
-/// The address that a label says.
+/// Parses an address from a label.
 #[must_use]
 pub fn labelled_address(label: &str) -> Option<IpAddr> {
     let v4 = label.replace('-', ".").parse().map(IpAddr::V4).ok();

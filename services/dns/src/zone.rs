@@ -13,11 +13,11 @@ use k8s_openapi::api::core::v1::Service;
 
 use crate::view::{self, Port, Target, World};
 
-/// The specification's version, which the cluster tells in `dns-version.<domain>`.
+/// The specification's version, served at `dns-version.<domain>`.
 const SCHEMA: &str = "1.1.0";
-/// How long that may be kept, in seconds.
+/// The TTL of that record, in seconds.
 const SCHEMA_TTL: u32 = 28_800;
-/// So many aliases are followed, one after another.
+/// The maximum length of a CNAME chain.
 const LONGEST_CHAIN: usize = 8;
 
 /// What becomes of the names of Pods by their address, `10-244-0-7.<namespace>.pod.<domain>`.
@@ -32,16 +32,16 @@ pub enum PodNames {
     Verified,
 }
 
-/// What the operator chose.
+/// The zone's options.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The cluster's domain.
     pub domain: Name,
-    /// How long answers may be kept, in seconds.
+    /// The TTL of records, in seconds.
     pub ttl: u32,
-    /// Where Pods ask: the address of `ns.dns.<domain>`.
+    /// The address that Pods query, served as `ns.dns.<domain>`.
     pub server: IpAddr,
-    /// What becomes of the names of Pods.
+    /// How Pod names are served.
     pub pod_names: PodNames,
 }
 
@@ -56,34 +56,34 @@ pub struct Zone {
     world: World,
 }
 
-/// What the cluster knows of a question.
+/// The zone's answer to a query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Answer {
-    /// There is no such name. Otherwise there is one, also when it has no record of the type.
+    /// The name does not exist. Otherwise it does, even if it has no record of the type.
     pub missing: bool,
-    /// The records, after the aliases that led to them.
+    /// The records, preceded by the CNAMEs that led to them.
     pub records: Vec<Record>,
-    /// Addresses of what the records name.
+    /// The addresses of the records' targets.
     pub additional: Vec<Record>,
-    /// The last alias leads out of the cluster, to this name.
+    /// The name outside the cluster that the last CNAME points to.
     pub outside: Option<Name>,
 }
 
-/// What a name holds.
+/// The data at a name.
 enum Held {
-    /// Another name stands for it.
+    /// A CNAME to another name.
     Alias(Name),
-    /// Records of the type that was asked for, and the addresses of what they name.
+    /// Records of the queried type, and the addresses of their targets.
     Data(Vec<RData>, Vec<(Name, IpAddr)>),
 }
 
 impl Held {
-    /// The name is there without such a record.
+    /// The name exists, but has no record of the type.
     fn nothing() -> Self {
         Self::Data(Vec::new(), Vec::new())
     }
 
-    /// Those addresses that a question for this type asks for, each once.
+    /// The addresses that match the queried type, without duplicates.
     fn addresses(all: impl IntoIterator<Item = IpAddr>, kind: RecordType) -> Self {
         let asked = |address: &IpAddr| match kind {
             RecordType::A => address.is_ipv4(),
@@ -98,10 +98,10 @@ impl Held {
 }
 
 impl Zone {
-    /// The names of this world.
+    /// Creates the zone for this world.
     ///
     /// # Errors
-    /// The domain is too long for names below it.
+    /// The domain is too long to have names under it.
     pub fn new(options: Options, world: World) -> Result<Self, ProtoError> {
         let server = Name::from_ascii("ns.dns")?.append_domain(&options.domain)?;
         let contact = Name::from_ascii("hostmaster")?.append_domain(&options.domain)?;
@@ -114,7 +114,7 @@ impl Zone {
         &self.options.domain
     }
 
-    /// What the cluster says; `None`: the name is not the cluster's.
+    /// Answers a query. Returns `None` if the name does not belong to the cluster.
     #[must_use]
     pub fn answer(&self, name: &Name, kind: RecordType) -> Option<Answer> {
         if !self.domain().zone_of(name) {
@@ -150,7 +150,7 @@ impl Zone {
         Some(answer)
     }
 
-    /// What stands beside the absence of a record, and says for how long that may be kept.
+    /// The SOA record for negative responses, which sets how long they may be cached.
     #[must_use]
     pub fn authority(&self) -> Record {
         self.record(self.domain().clone(), self.soa())
@@ -162,18 +162,18 @@ impl Zone {
     }
 
     fn soa(&self) -> RData {
-        // Nobody transfers this zone, so its serial tells nothing.
+        // The zone is never transferred, so its serial is meaningless.
         let (server, contact) = (self.server.clone(), self.contact.clone());
         RData::SOA(SOA::new(server, contact, 1, 7200, 1800, 86_400, self.options.ttl))
     }
 
-    /// The name of a Service, or of an endpoint below it. `None`: it would be longer than a name may be.
+    /// The name of a Service, or of an endpoint under it; `None` if it would be too long.
     fn name_of(&self, label: Option<&str>, service: &str, namespace: &str) -> Option<Name> {
         let labels = label.into_iter().chain([service, namespace, "svc"]).map(str::as_bytes);
         Name::from_labels(labels.chain(self.domain().iter())).ok()
     }
 
-    /// What a name within the domain holds; `None`: there is no such name.
+    /// Looks up a name in the domain; `None` if it does not exist.
     fn held(&self, name: &Name, kind: RecordType) -> Option<Held> {
         let own = name.iter().count() - self.domain().iter().count();
         let labels: Vec<String> =
@@ -239,7 +239,7 @@ impl Zone {
         (!targets.is_empty()).then(|| self.led_to(&targets, service, namespace, kind))
     }
 
-    /// `_tcp.<service>` holds nothing, but there are names below it.
+    /// `_tcp.<service>` has no records, but there are names under it.
     fn protocol(&self, protocol: &str, service: &str, namespace: &str) -> Option<Held> {
         let targets = self.targets(service, namespace)?;
         let mut ports = targets.iter().flat_map(|target| target.ports.iter());
@@ -258,7 +258,7 @@ impl Zone {
         })
     }
 
-    /// What a Service leads to. `None`: it has no name, as a headless one without ready endpoints.
+    /// A Service's targets; `None` if it has no name, like a headless Service without ready endpoints.
     fn targets(&self, service: &str, namespace: &str) -> Option<Vec<Target>> {
         let object = self.world.service(namespace, service)?;
         if external_name(&object).is_some() {
@@ -300,7 +300,7 @@ impl Zone {
         Held::Data(listening.into_iter().map(record).collect(), named)
     }
 
-    /// The names of an address: of the Service whose cluster IP it is, else of the endpoints that have it.
+    /// The names of an address: that of the Service with this cluster IP, or else those of the endpoints that have it.
     fn reverse(&self, name: &Name) -> Option<Answer> {
         let network = name.parse_arpa_name().ok().filter(|network| network.prefix_len() == network.max_prefix_len())?;
         let address = network.addr();
@@ -317,7 +317,7 @@ impl Zone {
     }
 }
 
-/// Whether a Service is a name for something outside, and for which name. One that looks like an address is none.
+/// Whether a Service is of type ExternalName, and its target. A target that looks like an address is invalid.
 fn external_name(service: &Service) -> Option<Option<Name>> {
     let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() == Some("ExternalName"))?;
     let text = spec.external_name.as_deref().unwrap_or_default();

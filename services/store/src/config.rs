@@ -101,10 +101,10 @@ pub struct Config {
     pub common: CommonArgs,
 }
 
-/// The cluster as the flags found it.
+/// The cluster as configured by the flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cluster {
-    /// Its id.
+    /// The cluster ID.
     pub id: u64,
     /// This member's id.
     pub me: u64,
@@ -115,8 +115,8 @@ pub(crate) struct Cluster {
 /// The default of `--snapshot-count`.
 const SNAPSHOT_COUNT: usize = 50_000;
 
-/// Data is looked at when it is read at the start, whether that is asked for or not. Another gate would change nothing, and
-/// whoever sets it relies on it.
+/// The data is always checked when it is loaded at startup. Other gates are rejected: they would have no effect, and
+/// the operator would rely on them.
 fn parse_gate(text: &str) -> std::result::Result<String, String> {
     match text.split_once('=') {
         Some(("InitialCorruptCheck", "true" | "false")) => Ok(text.to_owned()),
@@ -137,13 +137,13 @@ fn id_of(parts: &[&str]) -> u64 {
     u64::from_be_bytes(id).max(1)
 }
 
-/// How a URL is written in ids and records: without the slash that parsing adds.
+/// Formats a URL for IDs and records, without the trailing slash that parsing adds.
 fn text(url: &Url) -> String {
     url.as_str().trim_end_matches('/').to_owned()
 }
 
 impl Config {
-    /// After how many entries a snapshot is made. Zero stands for the default, as with etcd.
+    /// The number of entries between snapshots. Zero means the default, as in etcd.
     pub(crate) fn snapshot_entries(&self) -> usize {
         if self.snapshot_count == 0 { SNAPSHOT_COUNT } else { self.snapshot_count }
     }
@@ -153,24 +153,24 @@ impl Config {
         self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.store", self.name)))
     }
 
-    /// Where clients reach this member.
+    /// The advertised client URLs.
     pub(crate) fn client_urls(&self) -> Vec<String> {
         let urls =
             if self.advertise_client_urls.is_empty() { &self.listen_client_urls } else { &self.advertise_client_urls };
         urls.iter().map(text).collect()
     }
 
-    /// Bytes of data that are allowed.
+    /// The quota in bytes.
     pub(crate) fn quota(&self) -> usize {
         usize::try_from(self.quota_backend_bytes).ok().filter(|q| *q > 0).unwrap_or(2 << 30)
     }
 
-    /// The shortest TTL of a lease: one and a half election timeouts, so that a change of leaders ends none.
+    /// The minimum lease TTL: 1.5 election timeouts, so that no lease expires during a leader change.
     pub(crate) fn min_ttl(&self) -> i64 {
         (self.election_timeout * 3 / 2).div_ceil(1000) as i64
     }
 
-    /// Works out the members and everyone's id.
+    /// Computes the members and their IDs.
     pub(crate) fn cluster(&self) -> Result<Cluster> {
         let mut named: BTreeMap<String, Vec<String>> = BTreeMap::new();
         match &self.initial_cluster {
@@ -215,7 +215,7 @@ impl Config {
 mod tests {
     use super::*;
 
-    /// As `getEtcdCommand` of kubeadm 1.37 writes them for the first member.
+    /// The flags that kubeadm 1.37's `getEtcdCommand` generates for the first member.
     const KUBEADM: [&str; 19] = [
         "--advertise-client-urls=https://10.0.0.1:2379",
         "--cert-file=/etc/kubernetes/pki/etcd/server.crt",

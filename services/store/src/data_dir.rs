@@ -26,14 +26,14 @@ struct Identity {
     member_id: u64,
 }
 
-/// A data directory that is held.
+/// A locked data directory.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     _lock: File,
 }
 
 impl DataDir {
-    /// Takes a directory for a member, making it if it is not there.
+    /// Opens and locks a member's data directory, creating it if needed.
     pub(crate) fn open(dir: &Path, cluster_id: u64, member_id: u64) -> Result<Self> {
         make_dir(dir).map_err(|e| Error::file(dir, e))?;
         let path = dir.join("lock");
@@ -70,7 +70,7 @@ impl DataDir {
     }
 }
 
-/// Makes a folder, and those above it, so that a power cut does not take them away again.
+/// Creates a directory and its parents durably, so that they survive a power loss.
 pub(crate) fn make_dir(dir: &Path) -> std::io::Result<()> {
     if dir.is_dir() {
         return Ok(());
@@ -84,7 +84,7 @@ pub(crate) fn make_dir(dir: &Path) -> std::io::Result<()> {
     File::open(parent)?.sync_all()
 }
 
-/// Makes or empties a file that nobody else may read.
+/// Creates or truncates a file that only its owner can read.
 pub(crate) fn create_own(path: &Path) -> std::io::Result<File> {
     OpenOptions::new().create(true).truncate(true).read(true).write(true).mode(0o600).open(path)
 }

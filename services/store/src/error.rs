@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use tonic::{Code, Status};
 
-/// What an error came from. Errors are handed to all who wait for the same thing, so they share it.
+/// An error's source. It is shared, since one error is returned to all waiters.
 type Source = Arc<dyn std::error::Error + Send + Sync>;
 
-/// Every error of the store. Those with a [number](Error::number) can be the outcome of applying a command and travel
-/// between members.
+/// A store error. Those with a [number](Error::number) can result from applying a command, and are sent between
+/// members.
 #[derive(Debug, Clone, thiserror::Error)]
 #[allow(missing_docs, reason = "each variant is its message")]
 pub enum Error {
@@ -69,10 +69,10 @@ pub enum Error {
     TransferTimedOut,
     #[error("etcdserver: cluster ID mismatch")]
     ClusterMismatch,
-    /// The method is known to etcd but has no meaning here.
+    /// An etcd method that does not apply to this store.
     #[error("{0}")]
     Unsupported(&'static str),
-    /// A file of the data directory is damaged or belongs to something else.
+    /// A file in the data directory is corrupt or belongs to something else.
     #[error("{path}: {reason}")]
     Data {
         /// The file.
@@ -80,50 +80,50 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// A file of a later version of the store.
+    /// A file was written by a later version of the store.
     #[error("format {0} is not known here: it is of a later version")]
     UnknownFormat(u32),
-    /// Flags that do not fit together.
+    /// Inconsistent flags.
     #[error("{0}")]
     Config(String),
-    /// A file of the data directory cannot be used: the disk fails, it may not be opened, another process holds it.
+    /// A file in the data directory is unusable: the disk failed, permission is denied, or another process holds it.
     #[error("{path}: {source}")]
     File {
         /// The file.
         path: String,
-        /// What the system said.
+        /// The OS error.
         source: Arc<io::Error>,
     },
     /// A disk or socket failed.
     #[error("{0}")]
     Io(#[source] Arc<io::Error>),
-    /// What was read is not what was written: the disk, or who wrote it, is broken. Where the file is known it becomes
-    /// [`Error::Data`].
+    /// The data read differs from the data written, because of a faulty disk or writer. Becomes [`Error::Data`] where
+    /// the file is known.
     #[error("{0}")]
     Corrupt(String),
-    /// What was read is no message of the kind that it has to be.
+    /// A message could not be decoded.
     #[error("{what} cannot be read: {source}")]
     Decode {
-        /// What was read.
+        /// The kind of message.
         what: String,
-        /// What is wrong with it.
+        /// The decoding error.
         source: prost::DecodeError,
     },
-    /// The consensus library refused or ended.
+    /// The Raft library rejected an operation or has stopped.
     #[error("{what}: {source}")]
     Raft {
-        /// What was wanted of it.
+        /// The operation.
         what: &'static str,
-        /// What it said.
+        /// The library's error.
         source: Source,
     },
-    /// Another member refused, or was not reached.
+    /// Another member returned an error or was unreachable.
     #[error("{}", .0.message())]
     Member(#[source] Arc<Status>),
-    /// Another member, or a part of this one, answered something else than it was asked.
+    /// Another member or an internal component returned an unexpected response.
     #[error("{0}")]
     Protocol(String),
-    /// A part of this member that the others need has ended.
+    /// An essential task of this member has exited.
     #[error("{0}")]
     Ended(String),
 }
@@ -131,7 +131,7 @@ pub enum Error {
 /// The store's results.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Errors that applying a command can end in, by their number on the wire. Only ever append.
+/// The errors that applying a command can return, indexed by their wire number. Append only.
 const NUMBERED: [Error; 10] = [
     Error::EmptyKey,
     Error::KeyNotFound,
@@ -151,13 +151,13 @@ impl Error {
         NUMBERED.iter().position(|e| e == self).map_or(-1, |i| i as i32 + 1)
     }
 
-    /// The error of a number other than 0.
+    /// Returns the error for a non-zero number.
     pub fn from_number(number: i32) -> Self {
         let index = usize::try_from(number - 1).unwrap_or(usize::MAX);
         NUMBERED.get(index).cloned().unwrap_or_else(|| Error::Protocol(format!("unknown error {number} from a member")))
     }
 
-    /// The file `path` is damaged, or belongs to something else.
+    /// The file `path` is corrupt or belongs to something else.
     pub fn data(path: &Path, reason: impl ToString) -> Self {
         Error::Data { path: path.display().to_string(), reason: reason.to_string() }
     }
@@ -167,7 +167,7 @@ impl Error {
         Error::File { path: path.display().to_string(), source: Arc::new(source) }
     }
 
-    /// The same of the file that was read: what is damaged and what cannot be read stay two things.
+    /// Attaches the path of the file being read. Corruption and I/O errors remain distinct.
     pub(crate) fn of(self, path: &Path) -> Self {
         match self {
             Error::Io(source) => Error::File { path: path.display().to_string(), source },
@@ -175,13 +175,13 @@ impl Error {
         }
     }
 
-    /// What of the kind `what` was read cannot be decoded.
+    /// A message of the kind `what` cannot be decoded.
     pub(crate) fn decode(what: impl Into<String>) -> impl FnOnce(prost::DecodeError) -> Self {
         let what = what.into();
         move |source| Error::Decode { what, source }
     }
 
-    /// The consensus library failed at `what`.
+    /// The Raft operation `what` failed.
     pub(crate) fn raft<E>(what: &'static str) -> impl FnOnce(E) -> Self
     where
         E: std::error::Error + Send + Sync + 'static,
@@ -226,7 +226,7 @@ impl Error {
     }
 }
 
-/// Two errors are one if clients cannot tell them apart.
+/// Two errors are equal if clients cannot distinguish them.
 impl PartialEq for Error {
     fn eq(&self, other: &Self) -> bool {
         self.code() == other.code() && self.to_string() == other.to_string()
@@ -251,7 +251,7 @@ impl From<Status> for Error {
     }
 }
 
-/// A task on a thread of its own did not come to its end.
+/// A blocking task did not complete.
 impl From<tokio::task::JoinError> for Error {
     fn from(error: tokio::task::JoinError) -> Self {
         Error::Io(Arc::new(error.into()))

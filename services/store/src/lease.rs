@@ -13,29 +13,30 @@ use trireme_proto::raft::v1::command::Op;
 use crate::error::{Error, Result};
 use crate::raft::Node;
 
-/// Questions that wait.
+/// The capacity of the request queue.
 pub(crate) const QUEUE: usize = 1024;
-/// How often it looks for leases that ended.
+/// The interval between checks for expired leases.
 const TICK: Duration = Duration::from_millis(200);
-/// When a revocation is tried again.
+/// The delay before a revocation is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// Revocations under way. Many leases may have ended while nobody led: those that write must not queue behind them.
+/// The maximum number of revocations in flight. Many leases may expire while there is no leader, and writes must not
+/// queue behind them.
 const UNDER_WAY: usize = 32;
 
-/// What a lease still has, in seconds.
+/// A lease's TTL, in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Time {
-    /// What it was granted.
+    /// The granted TTL.
     pub granted: i64,
-    /// What is left.
+    /// The remaining TTL.
     pub remaining: i64,
 }
 
-/// A question to the lessor.
+/// A request to the lessor.
 pub(crate) enum Ask {
-    /// The time of a lease, renewed before if wanted.
+    /// Returns a lease's TTL, optionally renewing it first.
     Time { lease: i64, renew: bool, reply: oneshot::Sender<Result<Option<Time>>> },
-    /// All leases, those that end first at the front.
+    /// Returns all leases in order of expiry.
     All { reply: oneshot::Sender<Vec<i64>> },
 }
 
@@ -43,13 +44,13 @@ struct Deadline {
     granted: u64,
     ttl: i64,
     at: Instant,
-    /// Not before this its revocation is asked for; nothing while that is under way.
+    /// The earliest time to propose revocation; `None` while one is in flight.
     revoke_at: Option<Instant>,
 }
 
 struct Lessor {
     node: Node,
-    /// The term it counts in; none while another member leads.
+    /// The term in which the deadlines are valid; `None` while another member leads.
     term: Option<u64>,
     leases: imbl::OrdMap<i64, crate::mvcc::Lease>,
     deadlines: HashMap<i64, Deadline>,
@@ -86,7 +87,7 @@ pub(crate) async fn run(node: Node, mut queue: mpsc::Receiver<Ask>) {
 }
 
 impl Lessor {
-    /// Takes over what the state and the leadership became.
+    /// Catches up with changes of the state and of leadership.
     fn sync(&mut self) {
         let standing = self.node.standing();
         let term = standing.leads.then_some(standing.term);
@@ -132,7 +133,7 @@ impl Lessor {
         let now = Instant::now();
         let Some(deadline) = self.deadlines.get_mut(&lease) else { return Ok(None) };
         if renew {
-            // One that has ended waits for its revocation and cannot be saved.
+            // An expired lease is awaiting revocation and cannot be renewed.
             if deadline.at <= now {
                 return Ok(None);
             }
@@ -143,7 +144,7 @@ impl Lessor {
         Ok(Some(Time { granted: deadline.ttl, remaining: if renew { deadline.ttl } else { remaining } }))
     }
 
-    /// The lease that ended first and waits for its revocation, which is now under way.
+    /// Returns the earliest expired lease that awaits revocation, and marks it as in flight.
     fn next_ended(&mut self) -> Option<LeaseRevoke> {
         let now = Instant::now();
         let ended = self.deadlines.iter_mut().filter(|(_, d)| d.revoke_at.is_some_and(|at| at <= now));

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use crate::raft::Node;
 
-/// Runs until the node is gone.
+/// Runs until the node stops.
 pub(crate) async fn run(node: Node, quota: usize) {
     let mut ticks = tokio::time::interval(Duration::from_secs(2));
     loop {

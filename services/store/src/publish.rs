@@ -7,7 +7,7 @@ use trireme_telemetry::TraceParent;
 
 use crate::raft::{Applied, Node};
 
-/// Runs until the node is gone. `election` is how old a quorum's confirmation of the leader may be.
+/// Runs until the node stops. `election` is the maximum age of the last quorum confirmation of leadership.
 pub(crate) async fn run(node: Node, bus: Bus, election: Duration) {
     let mut recent = node.outlet().recent.subscribe();
     let heads = node.clone();
@@ -22,7 +22,7 @@ pub(crate) async fn run(node: Node, bus: Bus, election: Duration) {
                         .publish(message(&node, standing.term, &applied), TraceParent::parse(&applied.traceparent));
                 }
             }
-            // Readers find the gap and read it from the store.
+            // Subscribers detect the gap and read it from the store.
             Err(RecvError::Lagged(missed)) => {
                 metrics::counter!("trireme_bus_dropped_total", "reason" => "store behind").increment(missed);
             }
@@ -31,7 +31,7 @@ pub(crate) async fn run(node: Node, bus: Bus, election: Duration) {
     }
 }
 
-/// The head, while this member leads and a quorum confirmed it not long ago.
+/// Returns the head if this member leads and a quorum confirmed that recently.
 fn head(node: &Node, election: Duration) -> Option<Head> {
     let standing = node.standing();
     if !standing.leads || standing.since_quorum.is_none_or(|since| since > election) {
@@ -95,7 +95,7 @@ mod tests {
         let bus = Bus::in_process();
         let mut heard = bus.subscribe(9).await.unwrap();
         let publisher = tokio::spawn(run(node.clone(), bus, election));
-        // The head says that the publisher listens.
+        // A head shows that the publisher is listening.
         while !matches!(heard.next().await, Hint::Head(_)) {}
         for value in ["1", "2", "3"] {
             let put = PutRequest { key: "k".into(), value: value.into(), ..Default::default() };

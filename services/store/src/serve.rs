@@ -80,7 +80,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
 
     let outcome = tokio::select! {
         () = context.shutdown.cancelled() => Ok(()),
-        // Without the log this process is of no use; a new one may find the disk in order again.
+        // The process is useless without the log. After a restart the disk may work again.
         reason = node.ended() => Err(Error::Ended(format!("raft has ended: {reason}"))),
     };
     node.stop().await;
@@ -123,7 +123,7 @@ fn serve(
     context.tasks.spawn(name, OnPanic::Shutdown, async move {
         let incoming = tls::incoming(listener, tls);
         let served = server.serve_with_incoming_shutdown(incoming, shutdown.clone().cancelled_owned());
-        // Streams never end by themselves, so the end does not wait for them.
+        // Streams never end on their own, so shutdown does not wait for them.
         tokio::select! {
             result = served => if let Err(error) = result {
                 tracing::error!(%error, "{name} ended");

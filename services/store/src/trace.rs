@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tracing::Span;
 use trireme_telemetry::{Kind, Parent, SpanExt as _, TraceParent};
 
-/// The span of a proposal, and its name for the others; nothing if the caller's trace is not recorded.
+/// Returns a proposal's span and its traceparent. Both are empty if the caller's trace is not sampled.
 pub(crate) fn propose() -> (Span, Arc<str>) {
     if !trireme_telemetry::current().is_some_and(|caller| caller.sampled()) {
         return (Span::none(), Arc::from(""));
@@ -17,7 +17,7 @@ pub(crate) fn propose() -> (Span, Arc<str>) {
     (span, name)
 }
 
-/// The sending of entries to a member, under the first traced proposal among them; the others are links.
+/// The span for replicating entries to a member. The first traced proposal is its parent, and the others are links.
 pub(crate) fn replicate<'a>(peer: &str, parents: impl Iterator<Item = &'a Arc<str>>) -> Span {
     let mut parents = parents.filter_map(|p| TraceParent::parse(p));
     let Some(first) = parents.next() else { return Span::none() };
@@ -26,13 +26,13 @@ pub(crate) fn replicate<'a>(peer: &str, parents: impl Iterator<Item = &'a Arc<st
     span.links(&links).attribute("peer", peer.to_owned()).start()
 }
 
-/// The application of one command.
+/// The span for applying one command.
 pub(crate) fn apply(parent: &str) -> Span {
     TraceParent::parse(parent)
         .map_or_else(Span::none, |parent| trireme_telemetry::start("mvcc.apply", Parent::Remote(parent), &[]))
 }
 
-/// A span's name for others; empty if it is not recorded.
+/// A span's traceparent; empty if it is not sampled.
 pub(crate) fn name_of(span: &Span) -> Arc<str> {
     span.trace_parent().map_or_else(|| Arc::from(""), |p| p.to_string().into())
 }

@@ -1,4 +1,4 @@
-//! Publishing and hearing over NATS and inside the process.
+//! Tests publishing and subscribing, over NATS and in-process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -69,7 +69,7 @@ async fn revisions_and_heads(publishing: Bus, listening: Bus) {
     }
     head.store(100, Ordering::SeqCst);
     assert!(matches!(next(&mut subscriber).await, Hint::Head(head) if head.revision == 100));
-    // Nothing of it came to who listens to another cluster: the first that comes there is that cluster's.
+    // Another cluster's subscriber received none of it: its first message is that cluster's.
     publisher.publish(BusMessage { cluster_id: CLUSTER + 1, ..message(7) }, None);
     assert!(
         matches!(next(&mut stranger).await, Hint::Revision { message, .. } if (message.cluster_id, message.revision) == (CLUSTER + 1, 7))
@@ -121,7 +121,7 @@ async fn a_server_that_is_not_there_is_no_error() {
     head.store(10_000, Ordering::SeqCst);
     server.restart();
     connected(&bus).await;
-    // What was published meanwhile is gone; the next head is heard.
+    // Messages published in the meantime are lost, but the next head arrives.
     loop {
         match next(&mut subscriber).await {
             Hint::Head(head) => return assert_eq!(head.revision, 10_000),

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use trireme_testkit::{poll, ports};
 
-/// A nats-server process on a port of its own, which it keeps over restarts.
+/// A nats-server process on its own port, which stays the same across restarts.
 pub(crate) struct Server {
     process: Option<Child>,
     port: u16,

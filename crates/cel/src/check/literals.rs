@@ -6,8 +6,8 @@ use crate::library::{self, formatting::Piece};
 use crate::source::Issues;
 use crate::value::Value;
 
-/// Says which arguments of `duration`, `timestamp`, `matches` and `format` are none, and which lists and maps hold values of
-/// different types: only what is `formatted` may.
+/// Reports invalid literal arguments of `duration`, `timestamp`, `matches` and `format`, and lists and maps of mixed
+/// types, which are allowed only if `formatted`.
 pub(super) fn check(expr: &Expr, formatted: bool, issues: &mut Issues) {
     if let Kind::Call(call) = &expr.kind
         && let ("format", Some(target), [args]) = (&*call.function, &call.target, call.args.as_slice())
@@ -41,7 +41,7 @@ pub(super) fn check(expr: &Expr, formatted: bool, issues: &mut Issues) {
     expr.children(&mut |child| check(child, formatted, issues));
 }
 
-/// Refuses an expression that searches for what is written out and no regular expression.
+/// Rejects an expression with a literal pattern that is not a valid regular expression.
 pub(crate) fn patterns(expr: &Expr) -> Result<(), Error> {
     let mut read = Ok(());
     expr.children(&mut |child| {
@@ -62,7 +62,7 @@ pub(crate) fn patterns(expr: &Expr) -> Result<(), Error> {
     }
 }
 
-/// Says where a format does not go with its arguments.
+/// Reports where a format does not match its arguments.
 fn format_fits(at: u32, format: &str, args: &[Item], issues: &mut Issues) {
     let mut asked = 0;
     for piece in library::formatting::pieces(format, args.len()) {
@@ -83,7 +83,7 @@ fn format_fits(at: u32, format: &str, args: &[Item], issues: &mut Issues) {
     }
 }
 
-/// Says which is the first value of another type than the first.
+/// Reports the first value whose type differs from the first value's.
 fn same<'e>(mut values: impl Iterator<Item = (&'e Expr, bool)>, issues: &mut Issues) {
     let ty = |(value, optional): (&'e Expr, bool)| value.ty.unwrap_optional().filter(|_| optional).unwrap_or(&value.ty);
     let Some(first) = values.next().map(ty) else { return };

@@ -14,7 +14,7 @@ use crate::source::Issues;
 use crate::types::{ObjectType, Type};
 use crate::value::Value;
 
-/// Gives every node of `expr` its type and every call its function.
+/// Annotates every node of `expr` with its type, and every call with its function.
 pub(crate) fn check(env: &Env, source: &str, expr: &mut Expr) -> Result<(), Issues> {
     let mut checker = Checker { env, scopes: Vec::new(), types: Unifier::default(), issues: Issues::new(source) };
     checker.expr(expr);
@@ -30,14 +30,14 @@ pub(crate) fn check(env: &Env, source: &str, expr: &mut Expr) -> Result<(), Issu
 
 struct Checker<'e> {
     env: &'e Env,
-    /// The variables of loops around the node, the innermost last.
+    /// The variables of the enclosing comprehensions, innermost last.
     scopes: Vec<(Arc<str>, Type)>,
     types: Unifier,
     issues: Issues,
 }
 
 impl Checker<'_> {
-    /// Puts what was learned into the types of `expr` and of all below it.
+    /// Substitutes the inferred types into `expr` and its descendants.
     fn close(&self, expr: &mut Expr) {
         expr.ty = self.types.resolve(&expr.ty, true);
         match &mut expr.kind {
@@ -142,7 +142,7 @@ impl Checker<'_> {
         };
     }
 
-    /// The name that a chain of selections spells, if it is one variable's: `authorizer.requestResource`.
+    /// The dotted name of a selection chain, if it names a variable: `authorizer.requestResource`.
     fn qualified(&self, expr: &Expr) -> Option<String> {
         let mut parts = Vec::new();
         let mut node = expr;
@@ -182,7 +182,8 @@ impl Checker<'_> {
         self.types.resolve(&result, false)
     }
 
-    /// What an object calls a field whose name is a reserved word: since Kubernetes 1.31 `self.namespace` means `self.__namespace__`.
+    /// The escaped name of a field that is a reserved word. Since Kubernetes 1.31, `self.namespace` means
+    /// `self.__namespace__`.
     fn escaped(&mut self, operand: &Type, field: &str) -> Option<String> {
         let escaped = crate::is_keyword(field).then(|| crate::escape(field))??;
         let operand = self.types.resolve(operand, false);
@@ -197,7 +198,7 @@ impl Checker<'_> {
         })
     }
 
-    /// The type of a value that is put into a list, map or object; of an optional one that of what it holds.
+    /// The type of a value in a list, map or object literal; for an optional entry, the wrapped type.
     fn present(&mut self, value: &Expr, optional: bool) -> Type {
         if !optional {
             return value.ty.clone();
@@ -209,7 +210,7 @@ impl Checker<'_> {
         inside.clone()
     }
 
-    /// The type of elements that were of type `before`, with one more.
+    /// Joins the element type so far, `before`, with the next element's type.
     fn joined(&mut self, before: Option<Type>, next: Type) -> Type {
         let Some(before) = before else { return next };
         if self.assignable(&before, &next) { most_general(&before, &next).clone() } else { Type::Dyn }
@@ -264,7 +265,7 @@ impl Checker<'_> {
         }
     }
 
-    /// The type that a call of `function` has: that of the overloads that take its arguments.
+    /// The result type of a call of `function`, from the overloads that accept its arguments.
     fn overload(&mut self, at: u32, call: &mut Call, function: &Arc<Function>) -> Type {
         if matches!(function.name, operator::AND | operator::OR) {
             let mut result = Type::Bool;
@@ -311,7 +312,7 @@ impl Checker<'_> {
         result
     }
 
-    /// A type of a signature with open types in the places of its parameters, the same for the same parameter.
+    /// Instantiates a signature's type with a fresh type variable for each type parameter.
     fn instance(&mut self, ty: &Type, fresh: &mut Vec<(Arc<str>, Type)>) -> Type {
         match ty {
             Type::Param(name) => match fresh.iter().find(|(known, _)| known == name) {
@@ -372,7 +373,7 @@ impl Checker<'_> {
     }
 }
 
-/// The name that a chain of selections spells: of `a.b` it is that.
+/// The dotted name of a selection chain, such as `a.b`.
 fn spelled(expr: &Expr) -> Option<String> {
     match &expr.kind {
         Kind::Ident(name) => Some(name.trim_start_matches('.').to_owned()),
@@ -381,7 +382,7 @@ fn spelled(expr: &Expr) -> Option<String> {
     }
 }
 
-/// The type that an expression can name.
+/// Resolves a type name used in an expression.
 fn named_type(name: &str) -> Option<Type> {
     Some(match name {
         "bool" => Type::Bool,

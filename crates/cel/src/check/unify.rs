@@ -6,29 +6,29 @@ use std::sync::Arc;
 
 use crate::types::Type;
 
-/// How many parts of types are written down for one expression: far more than any that somebody writes needs.
+/// The maximum number of type nodes built for one expression; far more than any real expression needs.
 const MOST: usize = 1_000_000;
 
-/// What is known of types that were open.
+/// The substitutions of type variables.
 #[derive(Debug, Default)]
 pub(super) struct Unifier {
     known: HashMap<Arc<str>, Type>,
-    /// What was there before each change, so that an attempt can be taken back.
+    /// The previous value of each change, so that an attempt can be rolled back.
     journal: Vec<(Arc<str>, Option<Type>)>,
     fresh: usize,
-    /// How many parts of types were written down.
+    /// The number of type nodes built so far.
     made: Cell<usize>,
 }
 
 impl Unifier {
-    /// A type that nothing is known of.
+    /// A fresh type variable.
     pub(super) fn open(&mut self) -> Type {
         let name = format!("_var{}", self.fresh);
         self.fresh += 1;
         Type::param(&name)
     }
 
-    /// Whether each value of a type of `from` can stand where the one of `to` is wanted. What is learned is kept if so.
+    /// Whether each `from` type is assignable to its `to` type. The substitutions are retained on success.
     pub(super) fn assignable<'t>(&mut self, pairs: impl IntoIterator<Item = (&'t Type, &'t Type)>) -> bool {
         self.journal.clear();
         if pairs.into_iter().all(|(from, to)| self.goes(from, to)) {
@@ -43,18 +43,18 @@ impl Unifier {
         false
     }
 
-    /// `ty` with all that is known put in; what is open still becomes `dyn` if `close`.
+    /// Applies the substitutions to `ty`. With `close`, unbound variables become `dyn`.
     pub(super) fn resolve(&self, ty: &Type, close: bool) -> Type {
         self.changed(ty, close).unwrap_or_else(|| ty.clone())
     }
 
-    /// Whether types became too large to write them all down; some are unfinished then.
+    /// Whether the types exceeded the size limit, leaving some unresolved.
     pub(super) fn gave_up(&self) -> bool {
         self.made.get() > MOST
     }
 
-    /// The same as [`Self::resolve`]; None if nothing changes. So all who have a type share it: macros repeat what has a large one
-    /// a hundred thousand times.
+    /// Like [`Self::resolve`], but returns `None` if nothing changes, so that the type stays shared. Macros can repeat
+    /// an expression with a large type a hundred thousand times.
     fn changed(&self, ty: &Type, close: bool) -> Option<Type> {
         if self.gave_up() {
             return None;
@@ -90,10 +90,10 @@ impl Unifier {
         Some(made)
     }
 
-    /// Of a type that holds others only that it does; None of all else.
+    /// For a container type, returns it without its element types; `None` for other types.
     ///
-    /// No such type has keys when it runs, and nobody looks further into one that stands for keys: else `{a: a}`, in which `a` is
-    /// another such map, and so on, would have a type that doubles with each of them.
+    /// Containers are never keys at run time, and a key type is never inspected further. Without this, the type of `{a:
+    /// a}`, where `a` is another such map, would double at each level.
     pub(super) fn flat(&self, ty: &Type) -> Option<Type> {
         match ty {
             Type::Param(name) => self.flat(self.known.get(name)?),
@@ -142,7 +142,7 @@ impl Unifier {
         }
     }
 
-    /// Whether `param`, called `name`, can stand for `ty`.
+    /// Whether the type parameter `param`, called `name`, can be bound to `ty`.
     fn stands_for(&mut self, ty: &Type, param: &Type, name: &Arc<str>) -> Fit {
         if ty == param {
             return Fit::Yes;
@@ -167,7 +167,7 @@ impl Unifier {
         Fit::Yes
     }
 
-    /// Whether `param` is not part of `ty`: else it would be larger than itself.
+    /// The occurs check: whether `param` does not appear in `ty`.
     fn free_of(&self, param: &Type, ty: &Type) -> bool {
         if param == ty {
             return false;
@@ -184,21 +184,21 @@ impl Unifier {
     }
 }
 
-/// Whether a parameter can stand for a type.
+/// Whether a type parameter can be bound to a type.
 #[derive(PartialEq, Eq)]
 enum Fit {
     Yes,
     No,
-    /// It stands for another.
+    /// It is already bound to another type.
     KnownOtherwise,
 }
 
-/// Whether `null` can stand for a value of this type.
+/// Whether `null` is assignable to this type.
 fn nullable(ty: &Type) -> bool {
     matches!(ty, Type::Null | Type::Opaque(..) | Type::Object(_) | Type::Duration | Type::Timestamp)
 }
 
-/// That of two types that go together which says less.
+/// The more general of two compatible types.
 pub(super) fn most_general<'t>(a: &'t Type, b: &'t Type) -> &'t Type {
     if says_less(a, b) { a } else { b }
 }
@@ -217,7 +217,7 @@ fn says_less(a: &Type, b: &Type) -> bool {
     }
 }
 
-/// The type inside of an optional one, else the type itself; and whether it was optional.
+/// Unwraps an optional type, and returns whether it was optional.
 pub(super) fn unwrapped(ty: &Type) -> (&Type, bool) {
     ty.unwrap_optional().map_or((ty, false), |of| (of, true))
 }

@@ -1,4 +1,4 @@
-//! From one type to another: `int("3")`.
+//! Type conversions: `int("3")`.
 
 use jiff::Timestamp;
 use trireme_machinery::go;
@@ -61,7 +61,7 @@ fn same(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     one(args)
 }
 
-/// The argument as it is.
+/// Returns the argument unchanged.
 fn one(args: &[Value]) -> Result<Value, Error> {
     args.first().cloned().ok_or_else(Error::no_such_overload)
 }
@@ -86,7 +86,7 @@ fn double(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
 fn int(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     let overflow = || Error::evaluate("integer overflow");
     match args {
-        // The bounds themselves are no whole numbers of 64 bits any more once they are doubles.
+        // The bounds are excluded, since as doubles they are no longer exact 64-bit integers.
         [Value::Double(value)] if *value > -(2f64.powi(63)) && *value < 2f64.powi(63) => Ok(Value::Int(*value as i64)),
         [Value::Double(_)] => Err(overflow()),
         [Value::Uint(value)] => i64::try_from(*value).map(Value::Int).map_err(|_| overflow()),

@@ -10,9 +10,9 @@ use crate::meter::Meter;
 use crate::types::Type;
 use crate::value::{Key, Map, Value, seconds};
 
-/// How many digits there are after the point if nothing is said.
+/// The default precision.
 const DIGITS: usize = 6;
-/// The most digits that can be asked for.
+/// The maximum precision.
 const MAX_DIGITS: usize = 1000;
 
 pub(super) fn functions() -> Vec<Function> {
@@ -28,12 +28,12 @@ pub(super) fn functions() -> Vec<Function> {
     vec![format.priced(|sizes| price::traverse(sizes.first().copied().unwrap_or(1)))]
 }
 
-/// How an argument is written.
+/// How an argument is formatted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Clause {
     Text,
     Decimal,
-    /// With so many digits after the point.
+    /// Fixed-point, with this precision.
     Fixed(usize),
     Scientific(usize),
     Binary,
@@ -50,7 +50,7 @@ pub(crate) enum Piece<'f> {
     Argument(usize, Clause),
 }
 
-/// Splits a format that has `count` arguments into its pieces, up to the first mistake.
+/// Splits a format that has `count` arguments into its pieces, up to the first error.
 pub(crate) fn pieces(format: &str, count: usize) -> impl Iterator<Item = Result<Piece<'_>, String>> {
     let (mut rest, mut index) = (format, 0);
     std::iter::from_fn(move || {
@@ -121,7 +121,7 @@ fn read(text: &str) -> Result<(Clause, &str), String> {
 }
 
 impl Clause {
-    /// Why it does not take a value of a type; none if it does, or may.
+    /// The error if the clause rejects this type; `None` if it accepts it or may do so.
     pub(crate) fn refuses(self, ty: &Type) -> Option<String> {
         use Type::{Bool, Bytes, Double, Dyn, Int, String, Uint};
         let (takes, what) = match self {
@@ -131,7 +131,7 @@ impl Clause {
                 "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, types, durations, and timestamps",
             ),
             Self::Decimal => (matches!(ty, Int | Uint), "decimal clause can only be used on integers"),
-            // A text can say that it is not a number, or infinite.
+            // A string can denote NaN or infinity.
             Self::Fixed(_) => (matches!(ty, Double | String), "fixed-point clause can only be used on doubles"),
             Self::Scientific(_) => (matches!(ty, Double | String), "scientific clause can only be used on doubles"),
             Self::Binary => (matches!(ty, Int | Uint | Bool), "only integers and bools can be formatted as binary"),
@@ -185,7 +185,7 @@ fn formatted(format: &str, args: &[Value], meter: &mut Meter) -> Result<Value, E
             Piece::Text(text) => out.push_str(text),
             Piece::Argument(index, clause) => {
                 let value = args.get(index).unwrap_or(&Value::Null);
-                // Escapes make texts longer, up to six times.
+                // Escaping can make a string up to six times longer.
                 meter.grow(value.weight().saturating_mul(6).saturating_add(out.len() as u64))?;
                 out.push_str(&clause.write(value).map_err(Error::evaluate)?);
             }
@@ -194,7 +194,7 @@ fn formatted(format: &str, args: &[Value], meter: &mut Meter) -> Result<Value, E
     Ok(Value::string(out))
 }
 
-/// A value as `%s` has it.
+/// Formats a value for `%s`.
 fn text(value: &Value) -> Option<String> {
     match value {
         Value::List(list) => {
@@ -215,7 +215,7 @@ fn entries(map: &Map) -> Option<String> {
     Some(format!("{{{}}}", entries.join(", ")))
 }
 
-/// A value inside of a list or a map, as an expression could write it.
+/// Formats a value inside a list or map, as a CEL literal.
 fn inner(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(go::quote(text)),
@@ -228,7 +228,7 @@ fn inner(value: &Value) -> Option<String> {
     }
 }
 
-/// The number that a value is, or says to be none or infinite.
+/// A value as a number, including strings that denote NaN or infinity.
 fn number(value: &Value) -> Option<f64> {
     match value {
         Value::Double(value) => Some(*value),
@@ -242,7 +242,7 @@ fn number(value: &Value) -> Option<f64> {
     }
 }
 
-/// A number as American English has it.
+/// Formats a number for American English.
 fn local(value: f64, finite: impl Fn(f64) -> String) -> String {
     match value {
         value if value.is_nan() => "NaN".to_owned(),

@@ -1,5 +1,5 @@
-//! Functions of lists: cel-go's `ext/lists` in its third version, and Kubernetes' own. `includes` is not among them: 1.37 takes it only from
-//! expressions that are stored already, and 1.38 will be the first to take it from clients.
+//! List functions: version 3 of cel-go's `ext/lists`, and Kubernetes' own. `includes` is omitted: 1.37 accepts it only
+//! in stored expressions, and 1.38 will be the first to accept it from clients.
 
 use std::cmp::Ordering;
 
@@ -11,13 +11,13 @@ use crate::meter::Meter;
 use crate::types::Type;
 use crate::value::{List, Value};
 
-/// What a call that makes a list costs, beside its elements.
+/// The base cost of a call that creates a list, excluding its elements.
 const MADE: u64 = 11;
 
 pub(super) fn functions() -> Vec<Function> {
     let (one, all) = (Type::param("T"), Type::list(Type::param("T")));
     let mut functions = vec![
-        // What these cost depends on more than the sizes of their arguments.
+        // The cost of these depends on more than their argument sizes.
         Function::new("slice")
             .member(&[all.clone(), Type::Int, Type::Int], all.clone(), slice)
             .priced(|_| 0)
@@ -88,7 +88,7 @@ fn ordered(all: &Type) -> Vec<Function> {
     ];
     let (mut sort, mut sort_by) = (Function::new("sort"), Function::new("@sortByAssociatedKeys"));
     for ty in &comparable {
-        // Reading texts makes it dearer.
+        // Comparing strings costs more.
         let price: Price = if matches!(ty, String | Bytes) {
             |sizes| MADE.saturating_add(squared(sizes).saturating_mul(21) / 10)
         } else {
@@ -99,7 +99,7 @@ fn ordered(all: &Type) -> Vec<Function> {
             .member(std::slice::from_ref(&keys), keys.clone(), |args, _| sorted(list(args)?, list(args)?))
             .priced(price)
             .sized(squared);
-        // Both lists are of one length.
+        // Both lists have the same length.
         sort_by = sort_by
             .member(&[all.clone(), keys], all.clone(), |args, _| match args {
                 [Value::List(list), Value::List(keys)] => sorted(list, keys),
@@ -112,7 +112,7 @@ fn ordered(all: &Type) -> Vec<Function> {
     functions
 }
 
-/// Where to begin tells an empty list's type.
+/// The initial value determines the type of an empty list's sum.
 fn sums() -> Function {
     let bodies: [(Type, Body); 4] = [
         (Type::Int, |args, meter| sum(args, meter, Value::Int(0))),
@@ -146,7 +146,7 @@ const FLATTENED: Estimate = |known| {
     (cost, Some(list.size))
 };
 
-/// What making so many elements is estimated to cost.
+/// The estimated cost of creating `count` elements.
 fn making(count: u64) -> (Range, Option<Range>) {
     (Range::exactly(count.saturating_add(MADE)), Some(Range::exactly(count)))
 }
@@ -163,7 +163,7 @@ fn list(args: &[Value]) -> Result<&List, Error> {
     args.first().ok_or_else(Error::no_such_overload)?.as_list()
 }
 
-/// Pays for reading the first argument as a whole: short texts are free.
+/// Charges for traversing the first argument. Short strings are free.
 pub(super) fn read(args: &[Value], meter: &mut Meter) -> Result<(), Error> {
     fn cost(value: &Value) -> u64 {
         match value {
@@ -212,7 +212,7 @@ fn range(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
     Ok(Value::list((0..*count).map(Value::Int).collect()))
 }
 
-/// Puts the elements of lists inside a list into its place, `depth` times.
+/// Flattens nested lists, `depth` levels deep.
 fn flatten(args: &[Value], depth: u64) -> Result<Value, Error> {
     fn collect(list: &List, depth: u64, out: &mut Vec<Value>) {
         for item in list.iter() {
@@ -259,12 +259,12 @@ fn sorted(list: &List, keys: &List) -> Result<Value, Error> {
     }
     let is_nan = |value: &Value| matches!(value, Value::Double(value) if value.is_nan());
     let mut pairs: Vec<(&Value, &Value)> = keys.iter().zip(list.iter()).collect();
-    // What is not a number comes last.
+    // NaN sorts last.
     pairs.sort_by(|(a, _), (b, _)| a.compare(b).unwrap_or_else(|_| is_nan(a).cmp(&is_nan(b))));
     Ok(Value::list(pairs.into_iter().map(|(_, item)| item.clone()).collect()))
 }
 
-/// The first element that none is beyond: `replaced` is how one compares with the next that takes its place.
+/// The first minimum or maximum. `replaced` is how the current extreme compares with an element that replaces it.
 fn extreme(args: &[Value], meter: &mut Meter, replaced: Ordering, name: &str) -> Result<Value, Error> {
     read(args, meter)?;
     let best = list(args)?

@@ -25,7 +25,7 @@ use trireme_machinery::{duration as go_duration, time};
 use crate::error::Error;
 use crate::function::Function;
 
-/// All of them.
+/// All library functions.
 pub(crate) fn functions() -> Vec<Function> {
     let mut all = standard::functions();
     for more in [
@@ -43,18 +43,18 @@ pub(crate) fn functions() -> Vec<Function> {
     all
 }
 
-/// The length of time that `text` says, in nanoseconds: `1h30m`.
+/// Parses a duration such as `1h30m` into nanoseconds.
 pub(crate) fn duration(text: &str) -> Result<i64, Error> {
     go_duration::parse(text).map_err(|_| Error::conversion("string", "google.protobuf.Duration"))
 }
 
-/// The point in time that `text` says, as RFC 3339 has it.
+/// Parses an RFC 3339 timestamp.
 pub(crate) fn timestamp(text: &str) -> Result<Timestamp, Error> {
     let at = time::parse(text).map_err(|_| Error::conversion("string", "google.protobuf.Timestamp"))?;
     if in_range(at) { Ok(at) } else { Err(Error::evaluate("timestamp overflow")) }
 }
 
-/// Whether a point in time is one that expressions know: from year 1 to year 9999.
+/// Whether a timestamp is in CEL's range, from year 1 to year 9999.
 fn in_range(at: Timestamp) -> bool {
     (-62_135_596_800..=253_402_300_799).contains(&at.as_second())
 }

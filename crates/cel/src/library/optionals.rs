@@ -1,4 +1,4 @@
-//! Values that may be missing: `object.?spec.?replicas.orValue(1)`.
+//! Optional values: `object.?spec.?replicas.orValue(1)`.
 
 use super::standard::BUILT_IN;
 use crate::ast::operator;
@@ -71,7 +71,7 @@ pub(super) fn functions() -> Vec<Function> {
         }),
         Function::new("optional.unwrap").global(&[Type::list(optional.clone())], list.clone(), unwrap),
         Function::new("unwrapOpt").member(&[Type::list(optional)], list, unwrap),
-        // What `transformMap` and `transformMapEntry` call, and evaluation does.
+        // Called by `transformMap` and `transformMapEntry`, and implemented by the evaluator.
         Function::new("cel.@mapInsert").global(&[map.clone(), k, Type::param("V")], map.clone(), BUILT_IN).global(
             &[map.clone(), map.clone()],
             map,

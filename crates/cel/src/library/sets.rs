@@ -5,7 +5,7 @@ use crate::function::{Function, Price};
 use crate::types::Type;
 use crate::value::{List, Value};
 
-/// What comparing each element with each costs.
+/// The cost of comparing all pairs of elements.
 const EACH: Price = |sizes| sizes.iter().fold(1, |product: u64, size| product.saturating_mul(*size)).saturating_add(1);
 
 pub(super) fn functions() -> Vec<Function> {

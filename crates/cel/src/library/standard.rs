@@ -12,7 +12,7 @@ use crate::meter::Meter;
 use crate::types::Type;
 use crate::value::{Key, Value};
 
-/// The body of what evaluation does itself, because it does not always look at all arguments.
+/// The placeholder body of functions that the evaluator implements itself, because they short-circuit.
 pub(super) const BUILT_IN: Body = |_, _| Err(Error::no_such_overload());
 
 pub(super) fn functions() -> Vec<Function> {
@@ -80,9 +80,9 @@ fn size(sizes: &[u64], place: usize) -> u64 {
     sizes.get(place).copied().unwrap_or(1)
 }
 
-/// What reading two texts as far as the shorter one costs.
+/// The cost of reading two strings up to the shorter one's length.
 const SHORTER: Price = |sizes| price::traverse(size(sizes, 0).min(size(sizes, 1)));
-/// What copying two texts costs.
+/// The cost of copying two strings.
 const BOTH: Price = |sizes| price::traverse(size(sizes, 0).saturating_add(size(sizes, 1)));
 const SUM: Price = |sizes| size(sizes, 0).saturating_add(size(sizes, 1));
 
@@ -106,7 +106,7 @@ fn text(args: &[Value], test: fn(&str, &str) -> bool) -> Result<Value, Error> {
     }
 }
 
-/// `<`, `<=`, `>` and `>=`: of values of one type, and of numbers of any two.
+/// `<`, `<=`, `>` and `>=`, for values of one type and for numbers of any two types.
 fn orders() -> Vec<Function> {
     fn compared(args: &[Value]) -> Result<Ordering, Error> {
         match args {
@@ -166,7 +166,7 @@ fn add(list: &Type) -> Function {
         .sized(SUM)
 }
 
-/// `-`, `*`, `/`, `%` and the sign.
+/// `-`, `*`, `/`, `%` and negation.
 fn arithmetic() -> Vec<Function> {
     let (duration, timestamp) = (Type::Duration, Type::Timestamp);
     let both = |function: Function, types: &[Type], body: Body| {
@@ -223,7 +223,7 @@ fn duration(value: Option<i64>) -> Result<Value, Error> {
     value.map(Value::Duration).ok_or_else(|| Error::evaluate("duration overflow"))
 }
 
-/// A point in time that is `by` nanoseconds away.
+/// Shifts a timestamp by `by` nanoseconds.
 fn moved(at: Timestamp, by: Option<i64>) -> Result<Value, Error> {
     by.and_then(|by| at.checked_add(SignedDuration::from_nanos(by)).ok())
         .filter(|at| super::in_range(*at))

@@ -10,10 +10,10 @@ use crate::meter::Meter;
 use crate::types::Type;
 use crate::value::Value;
 
-/// What reading a text costs, and what reading it and writing another does.
+/// The costs of reading a string, and of reading it and writing another.
 const READ: Price = |sizes| price::traverse(size(sizes));
 const REWRITE: Price = |sizes| size(sizes).div_ceil(5);
-/// Results that are no longer than the text.
+/// For results that are no longer than the input.
 const SAME: Price = size;
 
 pub(super) fn functions() -> Vec<Function> {
@@ -86,10 +86,10 @@ pub(super) fn functions() -> Vec<Function> {
     ]
 }
 
-/// Kubernetes counts the bytes of a text that is searched, and estimates by its characters.
+/// Kubernetes charges for a searched string by its bytes, but estimates by its characters.
 const SEARCHED: Estimate = |known| (known.first().map_or(Range::UNKNOWN, |text| text.size.by(price::traverse)), None);
 
-/// Each character may be a piece; a limit that is written there bounds the pieces.
+/// Each character may be a piece. A literal limit bounds the number of pieces.
 const SPLIT: Estimate = |known| match known {
     [text, .., last] => {
         let max = last.number.unwrap_or(text.size.max);
@@ -98,7 +98,8 @@ const SPLIT: Estimate = |known| match known {
     _ => (Range::UNKNOWN, None),
 };
 
-/// The shortest parts are replaced by the longest texts, as often as there is room, and the other way round.
+/// The maximum replaces the shortest match with the longest replacement as often as it fits; the minimum does the
+/// opposite.
 const REPLACED: Estimate = |known| {
     let [text, old, new, ..] = known else { return (Range::UNKNOWN, None) };
     let result = |text: u64, old: u64, new: u64, bound: bool| match old {
@@ -138,13 +139,13 @@ fn out_of_range(index: i64) -> Error {
     Error::evaluate(format!("index out of range: {index}"))
 }
 
-/// The place in bytes of the character at `index`; none if the text ends before. The end itself has a place.
+/// The byte offset of the character at `index`; `None` if the string is too short. The end is a valid offset.
 fn place(text: &str, index: i64) -> Option<usize> {
     let index = usize::try_from(index).ok()?;
     text.char_indices().map(|(at, _)| at).chain([text.len()]).nth(index)
 }
 
-/// How many characters there are before a place in bytes.
+/// The number of characters before a byte offset.
 fn index(text: &str, place: usize) -> i64 {
     i64::try_from(text[..place].chars().count()).unwrap_or(i64::MAX)
 }
@@ -159,13 +160,13 @@ fn index_of(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
     read(args, meter)?;
     let (text, part, from) = searched(args, 0)?;
     let Some(start) = place(text, from) else {
-        // What is empty is found everywhere, at the latest at the end.
+        // An empty string matches everywhere, at the latest at the end.
         return Ok(Value::Int(if part.is_empty() { index(text, text.len()) } else { -1 }));
     };
     Ok(Value::Int(text[start..].find(part).map_or(-1, |found| index(text, start + found))))
 }
 
-/// `text.lastIndexOf(part)`, `text.lastIndexOf(part, from)`: where it begins last, at `from` or before.
+/// `text.lastIndexOf(part)`, `text.lastIndexOf(part, from)`: the last match that starts at or before `from`.
 fn last_index_of(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
     read(args, meter)?;
     let (text, part, from) = searched(args, i64::MAX)?;
@@ -177,7 +178,7 @@ fn last_index_of(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
     Ok(Value::Int(text[..text.floor_char_boundary(end)].rfind(part).map_or(-1, |found| index(text, found))))
 }
 
-/// A text, what is looked for in it, and from where.
+/// Extracts the string, the substring to search for, and the start offset.
 fn searched(args: &[Value], from: i64) -> Result<(&str, &str, i64), Error> {
     match args {
         [Value::String(text), Value::String(part)] => Ok((text, part, from)),
@@ -263,7 +264,7 @@ fn join(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
     Ok(text)
 }
 
-/// The text as an expression could write it.
+/// Quotes a string as a CEL literal.
 fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');

@@ -57,7 +57,7 @@ fn part(args: &[Value], part: fn(&Zoned) -> i64) -> Result<Value, Error> {
     Ok(Value::Int(part(&at.to_zoned(zone))))
 }
 
-/// A time zone by its name, or by how far it is from UTC: `-08:00`.
+/// Parses a time zone name or a UTC offset such as `-08:00`.
 fn zone(name: &str) -> Result<TimeZone, Error> {
     let Some((hours, minutes)) = name.split_once(':') else {
         return match name {

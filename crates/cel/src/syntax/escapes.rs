@@ -1,6 +1,6 @@
 //! Unescapes string literals.
 
-/// The text or bytes between the quotes, escapes replaced.
+/// Returns the string or bytes between the quotes, unescaped.
 pub(super) fn unquote(word: &str, binary: bool) -> Result<Vec<u8>, &'static str> {
     let (raw, word) = match word.strip_prefix(['r', 'R']) {
         Some(rest) => (true, rest),
@@ -22,7 +22,7 @@ pub(super) fn unquote(word: &str, binary: bool) -> Result<Vec<u8>, &'static str>
     Ok(out)
 }
 
-/// Appends what the escape at the start of `text` stands for, and returns what follows it.
+/// Appends the value of the escape at the start of `text`, and returns the rest.
 fn escape<'a>(text: &'a str, binary: bool, out: &mut Vec<u8>) -> Result<&'a str, &'static str> {
     const BAD: &str = "unable to unescape string";
     let letter = text.chars().next().ok_or(BAD)?;

@@ -2,7 +2,7 @@
 
 use crate::source::Issues;
 
-/// What a word is.
+/// The kind of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Token {
     /// An operator, a bracket, or one of the words `in`, `true`, `false`, `null`.
@@ -18,12 +18,12 @@ pub(super) enum Token {
     End,
 }
 
-/// A word and where it stands.
+/// A token and its position.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Word<'a> {
     pub(super) token: Token,
     pub(super) text: &'a str,
-    /// In characters from the start.
+    /// The offset in characters.
     pub(super) at: u32,
 }
 
@@ -43,14 +43,14 @@ impl Word<'_> {
     }
 }
 
-/// Longest first, so that the first that fits is the right one.
+/// Longest first, so that the first match is the right one.
 const SYMBOLS: [&str; 24] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "[", "]", "{", "}", "(", ")", ".", ",", "-", "!", "?", ":", "+", "*",
     "/", "%",
 ];
 const WORDS: [&str; 4] = ["in", "true", "false", "null"];
 
-/// Splits `source` into words, the end of the text last. What is no word is told and left out.
+/// Splits `source` into tokens, ending with an end-of-input token. Invalid input is reported and skipped.
 pub(super) fn words<'a>(source: &'a str, issues: &mut Issues) -> Vec<Word<'a>> {
     let mut words = Vec::new();
     let (mut rest, mut at) = (source, 0);
@@ -79,7 +79,7 @@ pub(super) fn words<'a>(source: &'a str, issues: &mut Issues) -> Vec<Word<'a>> {
     words
 }
 
-/// The word that `rest` begins with and its length in bytes, or the length of what is none.
+/// Returns the token at the start of `rest` and its length in bytes, or the length of the invalid input.
 fn word(rest: &str) -> Result<(Token, usize), usize> {
     let bytes = rest.as_bytes();
     let first = bytes.first().copied().unwrap_or_default();
@@ -106,7 +106,7 @@ fn word(rest: &str) -> Result<(Token, usize), usize> {
     }
     match SYMBOLS.iter().find(|symbol| rest.starts_with(**symbol)) {
         Some(symbol) => Ok((Token::Symbol(symbol), symbol.len())),
-        // Half of a symbol is told with the character that is not its other half.
+        // An incomplete two-character symbol is reported together with the next character.
         None if matches!(first, b'=' | b'&' | b'|') => Err(1 + next(rest, 1)),
         None => Err(next(rest, 0)),
     }
@@ -148,7 +148,8 @@ fn number(bytes: &[u8]) -> (Token, usize) {
     }
 }
 
-/// The text or bytes that `rest` begins with; none if it begins with no quote, the length of what is wrong if it is not closed.
+/// Scans a string or bytes literal at the start of `rest`. Returns `None` if there is no opening quote, or the length
+/// of the invalid input if it is unterminated.
 fn quoted(rest: &str) -> Option<Result<(Token, usize), usize>> {
     let bytes = rest.as_bytes();
     let binary = usize::from(matches!(bytes.first(), Some(b'b' | b'B')));
@@ -177,7 +178,7 @@ fn quoted(rest: &str) -> Option<Result<(Token, usize), usize>> {
             Some(_) => i += next(rest, i),
         }
     }
-    // Two quotes that should have been three are an empty text.
+    // If a triple-quoted literal fails, its first two quotes are an empty string.
     if triple {
         return Some(Ok((token, start + 2)));
     }
@@ -187,7 +188,7 @@ fn quoted(rest: &str) -> Option<Result<(Token, usize), usize>> {
     Some(Err(i.min(rest.len())))
 }
 
-/// The length of the escape after a backslash, or of as much as was read before it was none.
+/// The length of the escape after a backslash, or the length read before it turned out to be invalid.
 fn escape(bytes: &[u8]) -> Result<usize, usize> {
     let (digits, valid): (usize, fn(&u8) -> bool) = match bytes.first() {
         Some(b'a' | b'b' | b'f' | b'n' | b'r' | b't' | b'v' | b'"' | b'\'' | b'\\' | b'?' | b'`') => return Ok(1),

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use crate::ast::{Access, Expr, Fold, Item, Kind, operator};
 use crate::value::Value;
 
-/// What holds the result of a loop while it runs. No expression can name it.
+/// The name of a loop's accumulator. No expression can refer to it.
 const ACCUMULATOR: &str = "@result";
-/// The variable of loops that never turn.
+/// The variable of loops with no iterations.
 const UNUSED: &str = "#unused";
 
-/// What is wrong with a macro's arguments, and where.
+/// An error in a macro's arguments, with its position.
 type Complaint = (u32, String);
 
-/// The call `name(args)` or `target.name(args)` at `at`; if it is a macro's, what the macro makes of it.
+/// Builds the call `name(args)` or `target.name(args)` at `at`, and expands it if it is a macro.
 pub(super) fn expand(
     at: u32,
     name: &str,
@@ -42,7 +42,7 @@ pub(super) fn expand(
     }
 }
 
-/// `has(a.b)`: whether the field is there.
+/// `has(a.b)`: whether the field is present.
 fn has(at: u32, arg: Expr) -> Result<Expr, Complaint> {
     match arg.kind {
         Kind::Select { operand, field, how: Access::Value } => {
@@ -75,7 +75,7 @@ impl Maker {
         Expr::new(self.at, Kind::List(items.into_iter().map(|value| Item { value, optional: false }).collect()))
     }
 
-    /// The names in front of the arguments, one or two.
+    /// The one or two variable names at the start of the arguments.
     fn variables(&mut self, count: usize, complaint: &str) -> Result<(Arc<str>, Option<Arc<str>>), Complaint> {
         let mut names = Vec::with_capacity(count);
         for arg in self.args.drain(..count) {
@@ -92,7 +92,7 @@ impl Maker {
         Ok((names.pop().unwrap_or_else(|| UNUSED.into()), second))
     }
 
-    /// The last argument, what comes before it as a filter.
+    /// Returns the optional filter and the last argument.
     fn filter_and_last(&mut self) -> (Option<Expr>, Expr) {
         let last = self.args.pop().unwrap_or_else(|| self.literal(false));
         (self.args.pop(), last)
@@ -169,7 +169,7 @@ impl Maker {
         Ok(self.fold(names, empty, condition, step, result))
     }
 
-    /// `optMap` and `optFlatMap`: computes with the value of an optional, if it has one.
+    /// `optMap` and `optFlatMap`: transforms an optional's value, if it has one.
     fn optional(mut self, name: &str) -> Result<Expr, Complaint> {
         let complaint = format!("{name}() variable name must be a simple identifier");
         let (variable, _) = self.variables(1, &complaint)?;
@@ -206,7 +206,7 @@ impl Maker {
         Ok(self.bind(&name, value, result))
     }
 
-    /// `result`, in which `name` is `value`: a loop that never turns.
+    /// Binds `name` to `value` in `result`, as a loop with no iterations.
     fn bind(&self, name: &str, value: Expr, result: Expr) -> Expr {
         let fold = Fold {
             range: self.list(Vec::new()),

@@ -1,5 +1,5 @@
-//! From text to tree. The grammar is that of the [language definition], messages are those of cel-go's parser, which
-//! clients of Kubernetes know.
+//! The lexer and parser. The grammar follows the [language definition], and the messages are those of cel-go's parser,
+//! which Kubernetes' clients know.
 //!
 //! [language definition]: https://github.com/google/cel-spec/blob/master/doc/langdef.md
 

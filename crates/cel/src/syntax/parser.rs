@@ -1,4 +1,4 @@
-//! The grammar, by recursive descent.
+//! A recursive descent parser.
 
 use std::sync::Arc;
 
@@ -11,16 +11,16 @@ use crate::value::Value;
 
 /// The longest expression, in characters.
 const MAX_LENGTH: usize = 100_000;
-/// How deep expressions nest, and how long chains of operators are.
+/// The maximum nesting depth, and the maximum length of an operator chain.
 const MAX_DEPTH: u16 = 250;
-/// How high the tree may be: macros make it higher than the text is deep.
+/// The maximum tree height. Macros make the tree higher than the source's nesting depth.
 pub(crate) const MAX_HEIGHT: u16 = 2 * MAX_DEPTH;
-/// How many nodes the tree may have: macros repeat parts of the text.
+/// The maximum number of nodes. Macros duplicate parts of the source.
 const MAX_NODES: u32 = 250_000;
-/// What an expression can begin with, as messages list it.
+/// The tokens that can start an expression, as listed in messages.
 const BEGINNINGS: &str =
     "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
-/// Words that no variable is called by.
+/// Reserved words, which cannot name a variable.
 const RESERVED: [&str; 17] = [
     "as",
     "break",
@@ -41,7 +41,7 @@ const RESERVED: [&str; 17] = [
     "while",
 ];
 
-/// Operators that take two operands, from the weakest. Each level is read from the left.
+/// Binary operators, from the lowest precedence. All are left-associative.
 const LEVELS: [&[(&str, &str)]; 3] = [
     &[
         ("<", operator::LESS),
@@ -56,13 +56,13 @@ const LEVELS: [&[(&str, &str)]; 3] = [
     &[("*", operator::MULTIPLY), ("/", operator::DIVIDE), ("%", operator::MODULO)],
 ];
 
-/// Whether the language keeps a word for itself: no variable and no field is called by it.
+/// Whether a word is reserved, so that it cannot name a variable or a field.
 #[must_use]
 pub fn is_keyword(word: &str) -> bool {
     matches!(word, "true" | "false" | "null" | "in") || RESERVED.contains(&word)
 }
 
-/// The tree of `source`, macros expanded; `cel.bind` is one of them if `binds`.
+/// Parses `source` and expands macros, including `cel.bind` if `binds`.
 pub(crate) fn parse(source: &str, binds: bool) -> Result<Expr, Issues> {
     let mut issues = Issues::new(source);
     let length = source.chars().count();
@@ -78,7 +78,7 @@ pub(crate) fn parse(source: &str, binds: bool) -> Result<Expr, Issues> {
     }
 }
 
-/// Something was said that leaves nothing to go on with.
+/// An error was reported from which the parser cannot recover.
 struct Stop;
 
 struct Parser<'a> {
@@ -90,7 +90,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    /// The next word. The last one is the end, which is never passed.
+    /// The next token. The parser never advances past the end-of-input token.
     fn word(&self) -> Word<'a> {
         self.ahead(0)
     }
@@ -106,7 +106,7 @@ impl<'a> Parser<'a> {
         word
     }
 
-    /// Takes `symbol` if it is next.
+    /// Consumes `symbol` if it is next.
     fn accept(&mut self, symbol: &str) -> Option<Word<'a>> {
         self.word().is(symbol).then(|| self.take())
     }
@@ -116,7 +116,7 @@ impl<'a> Parser<'a> {
         Stop
     }
 
-    /// Takes `symbol`, which has to be next; `expected` is how messages list what could be.
+    /// Consumes `symbol`, which must be next. `expected` lists the alternatives for the error message.
     fn expect(&mut self, symbol: &str, expected: &str) -> Result<Word<'a>, Stop> {
         if let Some(word) = self.accept(symbol) {
             return Ok(word);
@@ -133,7 +133,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// A node, unless it is too high or too large.
+    /// Checks a node against the height and size limits.
     fn node(&mut self, expr: Expr) -> Result<Expr, Stop> {
         if expr.height > MAX_HEIGHT || expr.count > MAX_NODES { Err(self.too_deep()) } else { Ok(expr) }
     }
@@ -172,7 +172,8 @@ impl<'a> Parser<'a> {
         Ok(expr)
     }
 
-    /// Terms joined by `||`, or by `&&` inside of them: one node for all of a level, since their order does not matter.
+    /// Parses terms joined by `||`, or by `&&` within them. All terms of a level form one node, since their order does
+    /// not matter.
     fn logical(&mut self, symbol: &str, function: &str) -> Result<Expr, Stop> {
         let term = |parser: &mut Self| match function {
             operator::OR => parser.logical("&&", operator::AND),
@@ -271,7 +272,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A call, or what the macro of that name makes of it.
+    /// Builds a call, or expands the macro of that name.
     fn call(&mut self, at: u32, name: &str, target: Option<Expr>, args: Vec<Expr>) -> Result<Expr, Stop> {
         let expr = match macros::expand(at, name, target, args, self.binds) {
             Ok(expr) => expr,
@@ -311,7 +312,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Says that no expression begins here, and goes on with what follows if one begins there.
+    /// Reports that an expression was expected, and recovers if one starts at the next token.
     fn no_expression(&mut self) -> Result<Expr, Stop> {
         let word = self.take();
         if word.token != Token::End && self.word().begins_expression() {
@@ -326,7 +327,7 @@ impl<'a> Parser<'a> {
         Err(stop)
     }
 
-    /// A variable, a function that is called, or an object that is made.
+    /// Parses a variable, a function call or an object literal.
     fn named(&mut self, first: Word<'a>, from_root: bool) -> Result<Expr, Stop> {
         if let Some(expr) = self.object(first, from_root)? {
             return Ok(expr);
@@ -349,7 +350,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `a.b.C{field: value}`, if that is what begins here.
+    /// Parses `a.b.C{field: value}`, if it starts here.
     fn object(&mut self, first: Word<'a>, from_root: bool) -> Result<Option<Expr>, Stop> {
         let mut name = first.text.to_owned();
         let mut ahead = 0;
@@ -423,7 +424,7 @@ impl<'a> Parser<'a> {
     }
 
     fn literal(&mut self, word: Word<'a>) -> Result<Expr, Stop> {
-        // A sign before a number belongs to it, so that the smallest number can be written.
+        // A sign is part of the number literal, so that the minimum integer can be written.
         let (sign, number) = if word.is("-") { ("-", self.take()) } else { ("", word) };
         let text = number.text;
         let value = match number.token {

@@ -6,7 +6,8 @@ use super::Value;
 use crate::error::Error;
 
 impl Value {
-    /// Whether both are the same. Numbers are compared by what they are worth; values of different kinds are different, not wrong.
+    /// Whether the values are equal. Numbers compare by value across types. Values of different kinds are unequal
+    /// rather than an error.
     #[must_use]
     pub fn equals(&self, other: &Self) -> bool {
         match (self, other) {
@@ -28,7 +29,7 @@ impl Value {
         }
     }
 
-    /// Which comes first.
+    /// Orders two values.
     pub fn compare(&self, other: &Self) -> Result<Ordering, Error> {
         match (self, other) {
             (Self::Bool(a), Self::Bool(b)) => Ok(a.cmp(b)),
@@ -45,7 +46,7 @@ impl Value {
     }
 }
 
-/// How two numbers compare: none if one is no number, none inside if one is not a number (NaN).
+/// Compares two numbers. Returns `None` if either is not numeric, and `Some(None)` if either is NaN.
 fn numbers(a: &Value, b: &Value) -> Option<Option<Ordering>> {
     let whole = |value: &Value| match value {
         Value::Int(value) => Some(i128::from(*value)),

@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 use super::{Key, ListKind, Value};
 
-/// Where the elements of a list are.
+/// The positions of a list's elements by hash.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// By a mark that tells lists in another order apart.
+    /// Indexed by a hash that depends on the order of nested lists.
     ordered: HashMap<u64, Vec<usize>>,
-    /// Those that hold lists which are equal in any order, by one that does not.
+    /// Elements that contain unordered lists, indexed by a hash that ignores order.
     loose: HashMap<u64, Vec<usize>>,
 }
 
 // === impl Index ===
 
 impl Index {
-    /// Of `items`, which are those of a list of this kind.
+    /// Indexes the `items` of a list of this kind.
     pub(crate) fn new(kind: &ListKind, items: &[Value]) -> Self {
         let mut index = Self::default();
         items.iter().enumerate().for_each(|(place, item)| index.add(kind, item, place));
@@ -32,7 +32,7 @@ impl Index {
         places.entry(kind.mark(item, !is_loose)).or_default().push(place);
     }
 
-    /// The first place in `items` where there is the same element.
+    /// The first index in `items` of the same element.
     pub(crate) fn find(&self, kind: &ListKind, items: &[Value], item: &Value) -> Option<usize> {
         let first = |places: &HashMap<u64, Vec<usize>>, ordered: bool| {
             if places.is_empty() {
@@ -48,7 +48,7 @@ impl Index {
 // === impl ListKind ===
 
 impl ListKind {
-    /// Whether two elements are the same one to a list of this kind.
+    /// Whether a list of this kind treats two elements as the same.
     fn is_same(&self, a: &Value, b: &Value) -> bool {
         match self {
             Self::Atomic | Self::Set => a.equals(b),
@@ -56,7 +56,7 @@ impl ListKind {
         }
     }
 
-    /// What such elements have in common, and others seldom.
+    /// Hashes an element's identity.
     fn mark(&self, item: &Value, ordered: bool) -> u64 {
         let (Self::Map(keys), Value::Map(map)) = (self, item) else { return item.mark(ordered) };
         let mut hasher = DefaultHasher::new();
@@ -66,7 +66,7 @@ impl ListKind {
         hasher.finish()
     }
 
-    /// Whether there are lists that are equal in any order in what tells an element apart.
+    /// Whether an element's identity contains unordered lists.
     fn is_loose(&self, item: &Value) -> bool {
         let (Self::Map(keys), Value::Map(map)) = (self, item) else { return item.is_loose() };
         keys.iter().filter_map(|key| map.get(&Key::String(key.clone()))).any(Value::is_loose)
@@ -89,7 +89,7 @@ fn has_same(keys: &[Arc<str>], a: &Value, b: &Value) -> bool {
 // === impl Value ===
 
 impl Value {
-    /// The same for equal values, and seldom for others; of lists in another order only where those are `ordered`.
+    /// A hash that is the same for equal values. It depends on the order of lists only if `ordered`.
     fn mark(&self, ordered: bool) -> u64 {
         let mut hasher = DefaultHasher::new();
         match self {
@@ -110,7 +110,7 @@ impl Value {
         hasher.finish()
     }
 
-    /// Whether there are lists in it that are equal in any order.
+    /// Whether it contains unordered lists.
     fn is_loose(&self) -> bool {
         match self {
             Self::List(list) => *list.kind() != ListKind::Atomic || list.iter().any(Self::is_loose),
@@ -121,7 +121,7 @@ impl Value {
     }
 }
 
-/// What a number is worth, whatever its type: the same bits for both zeros.
+/// The bits of a number's value, regardless of its type. Both zeros give the same bits.
 fn worth(number: f64) -> u64 {
     (number + 0.0).to_bits()
 }
@@ -155,12 +155,12 @@ mod tests {
             assert_eq!(Index::new(&ListKind::Set, &known).find(&ListKind::Set, &known, &b), Some(1), "{b}");
         }
         assert_ne!(object(1, "x").mark(true), object(1, "y").mark(true));
-        // Else those of a set would all be compared with each other.
+        // Otherwise all elements of a set would be compared with each other.
         let [up, down] = [[1, 2], [2, 1]].map(|items| plain(items.map(Value::Int)));
         assert_ne!(up.mark(true), down.mark(true));
     }
 
-    /// As long as a request may have them, of what can be no key.
+    /// The lists are as long as a request allows, and their elements cannot be map keys.
     #[test]
     fn long_lists_are_compared_and_joined_within_a_moment() {
         const MANY: i64 = 100_000;

@@ -1,4 +1,4 @@
-//! Values from JSON and back.
+//! Converts between values and JSON.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use trireme_machinery::time;
 use super::{Key, Map, Value, seconds};
 use crate::error::Error;
 
-/// What `json` is to an expression that knows no more of it: objects are maps, whole numbers are `int`.
+/// Converts JSON without a schema: objects become maps, and integers become `int`.
 #[must_use]
 pub fn from_json(json: &Json) -> Value {
     match json {
@@ -28,7 +28,7 @@ pub fn from_json(json: &Json) -> Value {
     }
 }
 
-/// The JSON that stands for `value`. Types, and values of libraries, have none.
+/// Converts a value to JSON. Types and opaque values cannot be converted.
 pub fn to_json(value: &Value) -> Result<Json, Error> {
     Ok(match value {
         Value::Null | Value::Optional(None) => Json::Null,

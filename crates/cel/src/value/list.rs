@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 use super::Value;
 use super::index::Index;
 
-/// A sum of no more elements is a copy of them.
+/// Concatenations of up to this many elements are copied.
 const SHORT: usize = 64;
-/// How many sums may lie in each other.
+/// The maximum nesting depth of lazy concatenations.
 const NESTED: usize = 64;
 
-/// Elements in order. A sum costs an expression nearly nothing, and so long ones are not copied for it.
+/// A list. Concatenation costs an expression almost nothing, so long lists are concatenated without copying.
 #[derive(Debug, Clone, Default)]
 pub struct List {
     items: Arc<Items>,
@@ -19,10 +19,10 @@ pub struct List {
     height: usize,
 }
 
-/// Elements, or two lists of them.
+/// The elements, or a concatenation of two lists.
 #[derive(Debug, Default)]
 struct Items {
-    /// The elements side by side; those of a sum once somebody wants them so.
+    /// The contiguous elements. For a concatenation they are materialized on demand.
     whole: OnceLock<Vec<Value>>,
     sum: Option<Sum>,
 }
@@ -34,15 +34,15 @@ struct Sum {
     nested: usize,
 }
 
-/// What `x-kubernetes-list-type` says: it decides when two lists are equal, and what their sum is.
+/// The `x-kubernetes-list-type`, which determines equality and concatenation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum ListKind {
     /// A plain list.
     #[default]
     Atomic,
-    /// Each element once, in any order.
+    /// Unique elements, in any order.
     Set,
-    /// Objects that these fields tell apart, in any order.
+    /// Objects identified by these fields, in any order.
     Map(Arc<[Arc<str>]>),
 }
 
@@ -72,7 +72,7 @@ impl List {
         self.items.as_slice()
     }
 
-    /// The element at a place.
+    /// The element at an index.
     #[must_use]
     pub fn get(&self, index: usize) -> Option<&Value> {
         self.items.get(index)
@@ -91,20 +91,20 @@ impl List {
         self.height
     }
 
-    /// How many there are.
+    /// The number of elements.
     #[must_use]
     pub fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// Whether there is none.
+    /// Whether the list is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// This list with those of `other` after it. Of a set those that are there already are left out; of a map an element takes
-    /// the place of the one with its keys.
+    /// Appends `other`. A set skips elements that it already has. In a map list, an element replaces the one with the
+    /// same keys.
     #[must_use]
     pub fn plus(mut self, other: &Self) -> Self {
         if self.kind == ListKind::Atomic {
@@ -131,7 +131,7 @@ impl List {
         Self::of_kind(items, self.kind)
     }
 
-    /// Whether both hold the same, in the way of this one's kind.
+    /// Whether the lists are equal by the rules of this list's kind.
     pub(super) fn equals(&self, other: &Self) -> bool {
         if self.len() != other.len() {
             return false;
@@ -190,7 +190,7 @@ impl Items {
     }
 
     fn plus(mut first: Arc<Self>, second: &Arc<Self>) -> Arc<Self> {
-        // What nobody else has grows in place: the list that a loop makes.
+        // An unshared list, such as a loop's accumulator, grows in place.
         if let Some(Self { whole, sum: None }) = Arc::get_mut(&mut first) {
             let mut items = whole.take().unwrap_or_default();
             second.copy_to(&mut items);
@@ -237,7 +237,7 @@ mod tests {
         (0..count).map(|i| Value::Int(i as i64)).collect()
     }
 
-    /// However often: it costs one, as upstream has it.
+    /// As upstream, each concatenation costs one, however often it is repeated.
     #[test]
     fn a_sum_of_long_lists_is_no_copy() {
         let long = numbers(1000);

@@ -9,34 +9,34 @@ use super::Value;
 use crate::error::Error;
 use crate::types::ObjectType;
 
-/// What a value is found by. Whole numbers are one kind of key, whatever their type.
+/// A map key. Signed and unsigned integers share one key space.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Key {
     /// `true` or `false`
     Bool(bool),
-    /// A whole number that has room in 64 bits with a sign.
+    /// An integer that fits in an `i64`.
     Int(i64),
-    /// One that has not.
+    /// An integer that does not.
     Uint(u64),
     /// Text.
     String(Arc<str>),
 }
 
 impl Key {
-    /// The key that `value` is.
+    /// Converts a value to a key.
     pub fn new(value: &Value) -> Result<Self, Error> {
         match value {
             Value::Bool(value) => Ok(Self::Bool(*value)),
             Value::Int(value) => Ok(Self::Int(*value)),
             Value::Uint(value) => Ok(i64::try_from(*value).map_or(Self::Uint(*value), Self::Int)),
             Value::String(value) => Ok(Self::String(value.clone())),
-            // A number that is whole finds what a whole number was put in for.
+            // A whole double matches the equal integer key.
             Value::Double(value) if value.trunc() == *value && value.abs() < 9.0e18 => Ok(Self::Int(*value as i64)),
             other => Err(Error::evaluate(format!("unsupported key type: {}", other.type_of().name()))),
         }
     }
 
-    /// The value that it was made of.
+    /// Converts back to a value.
     #[must_use]
     pub fn value(&self) -> Value {
         match self {
@@ -54,7 +54,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// What an entry weighs.
+/// An entry's weight.
 fn weight(key: &Key, value: &Value) -> u64 {
     let key = if let Key::String(text) = key { text.len() as u64 } else { 1 };
     key.saturating_add(value.weight())
@@ -90,7 +90,7 @@ impl Map {
         self.object.as_ref()
     }
 
-    /// What is there for a key.
+    /// The value for a key.
     #[must_use]
     pub fn get(&self, key: &Key) -> Option<&Value> {
         self.entries.get(key)
@@ -109,19 +109,19 @@ impl Map {
         self.height
     }
 
-    /// How many there are.
+    /// The number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether the map is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// This map with one more entry. A key that is there already is refused.
+    /// Adds an entry. A duplicate key is an error.
     pub fn insert(mut self, key: Key, value: Value) -> Result<Self, Error> {
         if self.entries.contains_key(&key) {
             return Err(Error::evaluate(format!("insert failed: key {key} already exists")));

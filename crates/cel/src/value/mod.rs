@@ -28,31 +28,31 @@ pub enum Value {
     Null,
     /// `true` or `false`
     Bool(bool),
-    /// A whole number.
+    /// A signed integer.
     Int(i64),
-    /// A whole number without a sign: `1u`.
+    /// An unsigned integer: `1u`.
     Uint(u64),
-    /// A number with a fraction.
+    /// A floating-point number.
     Double(f64),
     /// Text.
     String(Arc<str>),
     /// Bytes: `b'…'`.
     Bytes(Arc<[u8]>),
-    /// A length of time in nanoseconds.
+    /// A duration in nanoseconds.
     Duration(i64),
     /// A point in time.
     Timestamp(Timestamp),
-    /// Elements in order.
+    /// A list.
     List(List),
-    /// Values by key; an object too, whose keys are its fields.
+    /// A map, or an object whose keys are its fields.
     Map(Map),
     /// A value that may be missing.
     Optional(Option<Arc<Value>>),
     /// A type.
     Type(Type),
-    /// A library's own.
+    /// An opaque library value.
     Opaque(Arc<dyn Opaque>),
-    /// Fields that are computed when they are asked for.
+    /// Lazily computed fields.
     Fields(Arc<dyn Fields>),
 }
 
@@ -74,12 +74,12 @@ impl Value {
         Self::Optional(Some(Arc::new(value)))
     }
 
-    /// A library's own value.
+    /// An opaque library value.
     pub fn opaque(value: impl Opaque) -> Self {
         Self::Opaque(Arc::new(value))
     }
 
-    /// Its type as it is known when it runs: of lists, maps and objects without what is in them.
+    /// Its run-time type, without the element or field types of lists, maps and objects.
     #[must_use]
     pub fn type_of(&self) -> Type {
         match self {
@@ -104,7 +104,7 @@ impl Value {
         }
     }
 
-    /// How much there is of it, as costs count: characters, bytes, elements, entries; 1 of all else.
+    /// Its size for cost purposes: characters, bytes, elements or entries, and 1 for anything else.
     #[must_use]
     pub fn size(&self) -> u64 {
         let size = match self {
@@ -119,7 +119,7 @@ impl Value {
         size as u64
     }
 
-    /// About how many bytes it takes to write it out. A part that is there twice counts twice, even where memory holds it once.
+    /// Its approximate serialized size in bytes. A shared part counts each time it appears.
     pub(crate) fn weight(&self) -> u64 {
         match self {
             Self::String(text) => text.len() as u64 + 1,
@@ -131,7 +131,7 @@ impl Value {
         }
     }
 
-    /// How many values lie in each other.
+    /// Its nesting depth.
     pub(crate) fn height(&self) -> usize {
         match self {
             Self::List(list) => list.height(),
@@ -141,7 +141,7 @@ impl Value {
         }
     }
 
-    /// Whether it is what a field has that nobody set.
+    /// Whether it is its type's zero value.
     #[must_use]
     pub fn is_zero(&self) -> bool {
         match self {
@@ -158,7 +158,7 @@ impl Value {
         }
     }
 
-    /// The text that it is.
+    /// The value as a string.
     pub fn as_str(&self) -> Result<&str, Error> {
         match self {
             Self::String(text) => Ok(text),
@@ -166,7 +166,7 @@ impl Value {
         }
     }
 
-    /// The truth that it is.
+    /// The value as a boolean.
     pub fn as_bool(&self) -> Result<bool, Error> {
         match self {
             Self::Bool(value) => Ok(*value),
@@ -174,7 +174,7 @@ impl Value {
         }
     }
 
-    /// The list that it is.
+    /// The value as a list.
     pub fn as_list(&self) -> Result<&List, Error> {
         match self {
             Self::List(list) => Ok(list),
@@ -182,7 +182,7 @@ impl Value {
         }
     }
 
-    /// The library's value that it is.
+    /// The value as an opaque library value.
     pub fn as_opaque<T: Opaque>(&self) -> Result<&T, Error> {
         match self {
             Self::Opaque(value) => value.as_any().downcast_ref().ok_or_else(Error::no_such_overload),
@@ -245,7 +245,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// A duration as text: seconds, with as many digits as it needs.
+/// Formats a duration as seconds, with as many digits as needed.
 pub(crate) fn seconds(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let (whole, rest) = (nanoseconds.unsigned_abs() / 1_000_000_000, nanoseconds.unsigned_abs() % 1_000_000_000);

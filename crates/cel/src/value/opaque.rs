@@ -7,27 +7,27 @@ use super::Value;
 use crate::error::Error;
 use crate::meter::Meter;
 
-/// A value of a library: only its functions look into it. Whatever is [`Named`] is one.
+/// A library value that only that library's functions can inspect. Every [`Named`] type implements it.
 pub trait Opaque: Any + Debug + Send + Sync {
     /// The name of its type, as in `kubernetes.Quantity`.
     fn type_name(&self) -> &'static str;
 
-    /// How much there is of it, as costs count.
+    /// Its size for cost purposes.
     fn size(&self) -> u64;
 
-    /// Whether it is the same as another of its type.
+    /// Whether it equals another value of its type.
     fn equals(&self, other: &dyn Opaque) -> bool;
 
-    /// For libraries that look for their own.
+    /// Allows libraries to downcast it.
     fn as_any(&self) -> &dyn Any;
 }
 
-/// What a library says of its values to make them [`Opaque`].
+/// The trait that a library implements to make its values [`Opaque`].
 pub trait Named: Any + Debug + PartialEq + Send + Sync {
     /// The name of its type, as in `kubernetes.Quantity`.
     fn type_name(&self) -> &'static str;
 
-    /// How much there is of it, as costs count.
+    /// Its size for cost purposes.
     fn size(&self) -> u64 {
         1
     }
@@ -51,8 +51,8 @@ impl<T: Named> Opaque for T {
     }
 }
 
-/// Fields that are computed when an expression asks for them, and not before.
+/// Fields that are computed only when an expression accesses them.
 pub trait Fields: Debug + Send + Sync {
-    /// The field's value, paid for from `meter`; none if there is no such field.
+    /// The field's value, charged to `meter`; `None` if there is no such field.
     fn get(&self, field: &str, meter: &mut Meter) -> Option<Result<Value, Error>>;
 }

@@ -4,7 +4,7 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::{Object, absent};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("admissionregistration.v1.ValidatingWebhook", webhook),
     ("admissionregistration.v1.MutatingWebhook", mutating_webhook),

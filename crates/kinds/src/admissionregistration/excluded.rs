@@ -12,7 +12,7 @@ const AUTHENTICATION: [&str; 2] = ["selfsubjectreviews", "tokenreviews"];
 const AUTHORIZATION: [&str; 4] =
     ["localsubjectaccessreviews", "selfsubjectaccessreviews", "selfsubjectrulesreviews", "subjectaccessreviews"];
 
-/// Warns of rules in a configuration that name such a resource.
+/// Warns about rules in a configuration that name an excluded resource.
 pub(super) fn warnings(configuration: &Value) -> Vec<String> {
     let mut warnings = Vec::new();
     for (i, webhook) in tree::list(configuration, &["webhooks"]).iter().enumerate() {
@@ -26,7 +26,8 @@ pub(super) fn warnings(configuration: &Value) -> Vec<String> {
     warnings
 }
 
-/// Those that a rule names, each once. One that means everything of a sort may well mean others.
+/// The excluded resources that a rule names, without duplicates. Wildcards are ignored, since they may be meant for
+/// other resources.
 fn named(rule: &Value) -> Vec<GroupResource> {
     let (groups, resources) = (tree::texts(rule, &["apiGroups"]), tree::texts(rule, &["resources"]));
     if groups.iter().chain(&resources).any(|name| name == "*") {
@@ -57,7 +58,7 @@ mod tests {
 
     use super::*;
 
-    /// By upstream's `warningsForExcludedRules`.
+    /// Follows upstream's `warningsForExcludedRules`.
     #[test]
     fn who_names_what_is_excluded_is_told() {
         let told = |groups: &[&str], resources: &[&str]| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use trireme_cel::{Env, Error, Expression, ObjectType, Type, authorizer};
 
-/// The names that a write has in expressions.
+/// The variables that expressions can use.
 #[derive(Debug, Clone)]
 pub struct Names {
     env: Env,
@@ -29,19 +29,19 @@ impl Names {
         Self { env, variables: BTreeMap::new() }
     }
 
-    /// Of no write: `request` alone, the spec of a SubjectAccessReview.
+    /// For authorization: only `request`, the spec of a SubjectAccessReview.
     #[must_use]
     pub fn of_access() -> Self {
         Self { env: Env::kubernetes().variable("request", access()), variables: BTreeMap::new() }
     }
 
-    /// Those of a `messageExpression`, which may not ask the authorizer.
+    /// For a `messageExpression`, which may not use the authorizer.
     pub(super) fn of_message(mut self) -> Self {
         self.env = self.env.without("authorizer").without("authorizer.requestResource");
         self
     }
 
-    /// And `authorizer`, `authorizer.requestResource`.
+    /// Adds `authorizer` and `authorizer.requestResource`.
     #[must_use]
     pub fn with_authorizer(mut self) -> Self {
         self.env = self
@@ -51,14 +51,14 @@ impl Names {
         self
     }
 
-    /// And objects that are made: `Object.spec{…}`, `JSONPatch{…}`.
+    /// Adds object construction: `Object.spec{…}` and `JSONPatch{…}`.
     #[must_use]
     pub fn with_patches(mut self) -> Self {
         self.env = self.env.objects(made);
         self
     }
 
-    /// And `variables.name`, of the type that its expression has.
+    /// Adds `variables.name`, with the type of its expression.
     #[must_use]
     pub fn with_variable(mut self, name: &str, ty: Type) -> Self {
         self.variables.insert(name.into(), ty);
@@ -67,7 +67,7 @@ impl Names {
         self
     }
 
-    /// The same where the types of objects and of parameters are known.
+    /// Sets the concrete types of the objects and parameters.
     pub(super) fn with_types(mut self, object: &Type, params: Option<&Type>) -> Self {
         let named = [("object", Some(object)), ("oldObject", Some(object)), ("params", params)];
         for (name, ty) in named {
@@ -78,7 +78,7 @@ impl Names {
         self
     }
 
-    /// What of an expression does not fit its types, whatever its value is.
+    /// An expression's type errors, regardless of its result type.
     pub(super) fn issues(&self, source: &str) -> Option<String> {
         match self.env.compile(source) {
             Err(Error::Compile(issues)) => Some(issues.to_string()),
@@ -86,7 +86,8 @@ impl Names {
         }
     }
 
-    /// Reads an expression whose value has one of the `wanted` types, any if there are none. The error is what a client is told.
+    /// Compiles an expression whose result must have one of the `wanted` types, or any type if that is empty. The error
+    /// is the message for the client.
     pub fn compile(&self, source: &str, wanted: &[Type]) -> Result<Expression, String> {
         let expression = self.env.compile(source).map_err(|error| error.refusal())?;
         let found = expression.output();
@@ -99,7 +100,7 @@ impl Names {
     }
 }
 
-/// The type of what `ApplyConfiguration` makes, and of what `JSONPatch` makes a list of.
+/// The result type of an `ApplyConfiguration`, or the element type of a `JSONPatch` result.
 #[must_use]
 pub fn made(name: &str) -> Option<Arc<ObjectType>> {
     if name == "JSONPatch" {
@@ -124,7 +125,7 @@ fn object(name: &str, fields: &[(&str, Type)]) -> Type {
     Type::Object(Arc::new(ObjectType { name: name.into(), fields, open: false }))
 }
 
-/// What a webhook is told of a request, without the objects.
+/// The type of an admission request, without the objects.
 fn request() -> Type {
     let text = Type::String;
     let kind = object(
@@ -164,7 +165,7 @@ fn request() -> Type {
     )
 }
 
-/// What an authorizer is asked.
+/// The type of an authorization request.
 fn access() -> Type {
     let text = Type::String;
     let texts = Type::list(text.clone());
@@ -242,7 +243,7 @@ fn namespace() -> Type {
 mod tests {
     use super::*;
 
-    /// As recorded of Kubernetes 1.37, and as its documentation of policies has them.
+    /// As recorded from Kubernetes 1.37, and as in its policy documentation.
     #[test]
     fn expressions_fit_or_it_is_said_why() {
         let names = Names::new(true).with_authorizer().with_patches().with_variable("environment", Type::String);

@@ -7,7 +7,7 @@ use crate::table::{AGE, NAME, TableColumn, column, words};
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new(
         "admissionregistration.k8s.io",
@@ -26,7 +26,7 @@ pub(crate) fn definition() -> Definition {
     .warn(super::excluded::warnings)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column(

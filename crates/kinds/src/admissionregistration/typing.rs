@@ -14,19 +14,19 @@ use super::expressions::Names;
 use crate::check::Node;
 use crate::{Kind, Registry};
 
-/// No more kinds are looked at.
+/// The maximum number of kinds to check.
 const MOST: usize = 10;
 
-/// What is odd about an expression.
+/// A type-checking warning about an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning {
-    /// Where it stands: `spec.validations[0].expression`.
+    /// The expression's field path: `spec.validations[0].expression`.
     pub field: String,
-    /// What does not fit, and to which kind.
+    /// The type errors, and the kinds that they apply to.
     pub text: String,
 }
 
-/// What is odd about the expressions of a policy, by the kinds that there are.
+/// Type-checks a policy's expressions against the known kinds.
 #[must_use]
 pub fn warnings(policy: &Value, kinds: &Registry) -> Vec<Warning> {
     let spec = Node::of(policy, "spec");
@@ -64,7 +64,7 @@ pub fn warnings(policy: &Value, kinds: &Registry) -> Vec<Warning> {
     warnings
 }
 
-/// The groups that a policy names, whose kinds are needed to look at it.
+/// The groups that a policy names, whose kinds are needed to type-check it.
 #[must_use]
 pub fn groups(policy: &Value) -> Vec<String> {
     let spec = Node::of(policy, "spec");
@@ -75,12 +75,12 @@ pub fn groups(policy: &Value) -> Vec<String> {
     groups
 }
 
-/// The kinds that the rules of a policy name one by one, in order.
+/// The kinds that a policy's rules name explicitly, in order.
 fn meant(spec: &Node<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
     let mut found: BTreeMap<(String, String, String), Arc<Kind>> = BTreeMap::new();
     for rule in spec.get("matchConstraints").list("resourceRules") {
         let [groups, versions, mut resources] = ["apiGroups", "apiVersions", "resources"].map(|key| texts(&rule, key));
-        // A rule that means any is not looked at, nor are subresources.
+        // Wildcard rules and subresources are skipped.
         if groups.iter().chain(&versions).any(|name| name.contains('*')) {
             continue;
         }
@@ -101,7 +101,7 @@ fn texts(node: &Node<'_>, key: &str) -> Vec<String> {
     texts
 }
 
-/// What expressions know of the objects of a kind.
+/// The CEL type of a kind's objects.
 fn type_of(kind: &Kind) -> Type {
     Typing { schema: &kind.schema, known: HashMap::new(), inside: Vec::new() }.of(kind.ty)
 }
@@ -109,7 +109,7 @@ fn type_of(kind: &Kind) -> Type {
 struct Typing<'a> {
     schema: &'a Schema,
     known: HashMap<TypeId, Type>,
-    /// The objects around.
+    /// The enclosing object types.
     inside: Vec<TypeId>,
 }
 
@@ -118,7 +118,7 @@ impl Typing<'_> {
         if let Some(known) = self.known.get(&ty) {
             return known.clone();
         }
-        // A schema may be within itself, a type of an expression may not.
+        // A schema may be recursive, but a CEL type may not.
         if self.inside.contains(&ty) {
             return Type::Dyn;
         }
@@ -131,7 +131,7 @@ impl Typing<'_> {
             Shape::String | Shape::Duration => Type::String,
             Shape::Bytes => Type::Bytes,
             Shape::Time | Shape::MicroTime => Type::Timestamp,
-            // What has more than one form is told when it runs.
+            // Values with several forms are typed at run time.
             Shape::Any | Shape::Free | Shape::AnyOf(_) | Shape::Quantity | Shape::IntOrString => Type::Dyn,
             Shape::List { of, .. } => Type::list(self.of(*of)),
             Shape::Map { of, .. } => Type::map(Type::String, self.of(*of)),
@@ -162,7 +162,7 @@ mod tests {
         json!({"spec": {"matchConstraints": {"resourceRules": [rule]}, "validations": validations}})
     }
 
-    /// The example of the documentation of policies, and that of the conformance test.
+    /// The examples from the policy documentation and from the conformance test.
     #[test]
     fn what_does_not_fit_is_told_for_each_kind() {
         let validations = json!([

@@ -1,4 +1,4 @@
-//! Validates webhooks and policies of admission.
+//! Validates admission webhooks and policies.
 
 use std::collections::HashSet;
 
@@ -17,7 +17,7 @@ const REVIEW_VERSIONS: &[&str] = &["v1", "v1beta1"];
 const MAX_CONDITIONS: usize = 64;
 const URL_FORM: &str = "; desired format: https://host[/path]";
 
-/// Of a list of webhooks.
+/// Validates a list of webhooks.
 pub(super) fn webhooks(obj: &Value, mutating: bool, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for hook in Node::root(obj).list("webhooks") {
@@ -93,7 +93,7 @@ fn review_versions(versions: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Of the address of a webhook outside the cluster.
+/// Validates the URL of a webhook outside the cluster.
 pub(crate) fn webhook_url(url: &Node<'_>, errors: &mut ErrorList) {
     let text = url.text();
     let (scheme, rest) = text.split_once("://").unwrap_or(("", ""));
@@ -113,7 +113,7 @@ pub(crate) fn webhook_url(url: &Node<'_>, errors: &mut ErrorList) {
     wrong(!query.is_empty(), query, "query parameters are not permitted in the URL");
 }
 
-/// Of the port of a Service that the API server calls.
+/// Validates the port of a Service that the API server calls.
 pub(crate) fn service_port(service: &Node<'_>, errors: &mut ErrorList) {
     let wrong = names::is_port_number(service.int("port"));
     if !wrong.is_empty() {
@@ -122,7 +122,7 @@ pub(crate) fn service_port(service: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Of the Service that a webhook is reached by.
+/// Validates a webhook's Service reference.
 pub(crate) fn webhook_service(service: &Node<'_>, errors: &mut ErrorList) {
     service.required("name", errors);
     service.required("namespace", errors);
@@ -193,7 +193,7 @@ fn rule_with_operations(rule: &Node<'_>, errors: &mut ErrorList) {
     rule.one_of("scope", &["*", "Cluster", "Namespaced"], errors);
 }
 
-/// A `*` stands for everything, so nothing stands beside it.
+/// A `*` matches everything, so it must be the only entry.
 fn alone(rule: &Node<'_>, key: &str, what: &str, errors: &mut ErrorList) {
     let list = rule.list(key);
     if list.len() > 1 && list.iter().any(|item| item.text() == "*") {
@@ -241,7 +241,7 @@ fn resources(rule: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Of what a policy or its binding matches.
+/// Validates the match criteria of a policy or binding.
 pub(super) fn match_resources(matched: &Node<'_>, errors: &mut ErrorList) {
     if matched.has("matchPolicy") {
         matched.one_of("matchPolicy", &["Equivalent", "Exact"], errors);
@@ -270,7 +270,7 @@ pub(super) fn match_resources(matched: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// What mutates does not mutate what is deleted.
+/// A mutating policy may not match DELETE.
 pub(super) fn mutating_operations(matched: &Node<'_>, errors: &mut ErrorList) {
     let at = matched.path.child("resourceRules").child("operations");
     for rule in matched.list("resourceRules") {
@@ -280,7 +280,8 @@ pub(super) fn mutating_operations(matched: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// What policies of both kinds have alike, before their validations or mutations. Returns what these can name.
+/// Validates the fields common to both policy kinds, ahead of their validations or mutations. Returns the variables
+/// available to those.
 pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) -> Names {
     if spec.has("failurePolicy") {
         spec.one_of("failurePolicy", &["Fail", "Ignore"], errors);
@@ -319,7 +320,7 @@ pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) ->
     names
 }
 
-/// An expression must be there and have one of the `wanted` types. Returns which.
+/// Requires an expression with one of the `wanted` types, and returns its type.
 pub(super) fn expression(
     parent: &Node<'_>,
     key: &str,
@@ -378,7 +379,7 @@ fn param_kind(kind: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// What bindings of both kinds have alike.
+/// Validates the fields common to both binding kinds.
 pub(super) fn binding(spec: &Node<'_>, errors: &mut ErrorList) {
     spec.required_name("policyName", names::is_dns1123_subdomain, errors);
     if let Some(reference) = spec.given("paramRef") {

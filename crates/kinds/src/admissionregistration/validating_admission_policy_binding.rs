@@ -11,7 +11,7 @@ use crate::definition::Definition;
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new(
         "admissionregistration.k8s.io",
@@ -29,7 +29,7 @@ pub(crate) fn definition() -> Definition {
     .check(validate)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column(

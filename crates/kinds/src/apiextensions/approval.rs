@@ -8,7 +8,7 @@ use trireme_machinery::{conditions, field, tree};
 const ANNOTATION: &str = "api-approved.kubernetes.io";
 const POLICY: &str = "https://github.com/kubernetes/enhancements/pull/1111";
 
-/// What the annotation amounts to.
+/// The approval state that the annotation expresses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Approval {
     Approved,
@@ -17,7 +17,7 @@ enum Approval {
     Invalid,
 }
 
-/// What is wrong with the annotation. An update may leave it as wrong as it was.
+/// Validates the annotation. An update may leave an invalid state unchanged.
 pub(super) fn validate(new: &Value, old: Option<&Value>) -> Option<field::Error> {
     let approval = Approval::of(new).filter(|approval| old.and_then(Approval::of) != Some(*approval))?;
     let (at, text) = (Path::new("metadata").child("annotations").key(ANNOTATION), annotation(new));
@@ -29,7 +29,7 @@ pub(super) fn validate(new: &Value, old: Option<&Value>) -> Option<field::Error>
     }
 }
 
-/// Says in a condition whether a definition of a protected group is approved.
+/// Sets the condition that reports whether a definition in a protected group is approved.
 pub(super) fn set_condition(definition: &mut Value, now: &str) {
     let Some(approval) = Approval::of(definition) else { return };
     let (reason, message) = approval.explain(annotation(definition));
@@ -48,7 +48,7 @@ fn is_url(text: &str) -> bool {
 }
 
 impl Approval {
-    /// None outside the protected groups.
+    /// `None` outside the protected groups.
     fn of(definition: &Value) -> Option<Self> {
         let group = format!(".{}", tree::text(definition, &["spec", "group"]));
         (group.ends_with(".k8s.io") || group.ends_with(".kubernetes.io")).then(|| match annotation(definition) {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use trireme_machinery::path::Path;
 use trireme_machinery::{field, pem, tree};
 
-/// What is wrong with the bundle of a definition, if it has one.
+/// Validates a definition's CA bundle, if it has one.
 pub(super) fn validate(definition: &Value) -> Option<field::Error> {
     let bundle = tree::text(definition, &["spec", "conversion", "webhook", "clientConfig", "caBundle"]);
     let blocks = pem::blocks(&String::from_utf8_lossy(&STANDARD.decode(bundle).unwrap_or_default()));

@@ -12,10 +12,10 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 
-/// Keeps a definition until its objects are gone.
+/// The finalizer that keeps a definition until its objects are deleted.
 pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apiextensions.k8s.io", "v1", "CustomResourceDefinition", "customresourcedefinitions")
         .free_finalizers()
@@ -43,7 +43,7 @@ impl Hooks for CustomResourceDefinition {
     }
 
     fn prepare_termination(&self, new: &mut Value, old: &Value, now: Timestamp) {
-        // Upstream heeds no propagation policy here.
+        // Upstream ignores the propagation policy here.
         meta::set_finalizers(new, meta::finalizers(old));
         meta::add_finalizer(new, CLEANUP);
         let message = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
@@ -68,7 +68,7 @@ impl Hooks for CustomResourceDefinition {
     }
 }
 
-/// Objects may be stored in the version that is marked so, from now on.
+/// Adds the storage version to the stored versions.
 fn note_stored(definition: &mut Value) {
     let versions = Node::of(definition, "spec").list("versions");
     let Some(storage) = versions.iter().find(|version| version.flag("storage")).map(|version| version.str("name"))
@@ -83,7 +83,7 @@ fn note_stored(definition: &mut Value) {
     }
 }
 
-/// What a schema says that means nothing, or not what it seems to.
+/// Warnings about schema settings that have no effect, or not the expected one.
 fn odd(definition: &Value) -> Vec<String> {
     let versions = Node::of(definition, "spec").list("versions");
     let schema = |version: &Node<'_>| version.get("schema").get("openAPIV3Schema").value.clone();

@@ -9,13 +9,13 @@ use super::cel::Rules;
 use super::props::Props;
 use super::{embedded, values};
 
-/// What is wrong with the defaults of a structural schema.
+/// Validates the defaults of a structural schema.
 pub(super) fn validate(props: &Props, at: &Path, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     node(props, at, false, &mut Meter::new(limit::REQUEST), interrupt, errors);
 }
 
-/// Metadata has its fields whether a schema names them or not. Each check of a default counts on those before it, as in upstream's
-/// `ValidateDefaults`.
+/// Metadata has its fields whether or not the schema lists them. Each check of a default relies on the earlier ones, as
+/// in upstream's `ValidateDefaults`.
 fn node(
     props: &Props,
     at: &Path,

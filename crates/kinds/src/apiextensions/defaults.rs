@@ -5,7 +5,7 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::{Object, absent, empty, ensure, text};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinition", definition),
     ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.ServiceReference", |o| absent(o, "port", 443)),

@@ -8,7 +8,7 @@ use trireme_machinery::path::Path;
 use super::props::{Child, Props};
 use crate::{NameRule, metadata};
 
-/// What is wrong with them.
+/// Validates the objects embedded in a value.
 pub(crate) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut ErrorList) {
     match value {
         Value::Object(map) => {
@@ -36,7 +36,7 @@ pub(crate) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut Err
     }
 }
 
-/// Neither a name nor a namespace is needed.
+/// Neither a name nor a namespace is required.
 fn of_metadata(mut fields: Map<String, Value>, at: &Path) -> ErrorList {
     fields.entry("name").or_insert_with(|| "unnamed".into());
     let namespaced = fields.contains_key("namespace");

@@ -6,7 +6,7 @@ use trireme_machinery::field::{Error, ErrorList};
 const MOST_ERRORS: usize = 1000;
 const MOST_BYTES: usize = 1 << 20;
 
-/// The first errors that were found.
+/// The first errors found.
 #[derive(Default)]
 pub(super) struct Findings {
     errors: ErrorList,
@@ -14,7 +14,7 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Adds an error, unless there are enough.
+    /// Adds an error unless the limit has been reached.
     pub(super) fn push(&mut self, error: Error) {
         if !self.is_full() {
             let shown = error.bad_value.as_ref().map(Value::to_string).unwrap_or_default();

@@ -7,7 +7,7 @@ use jiff::civil::Date;
 use regex::Regex;
 use trireme_machinery::names;
 
-/// Whether a text matches a pattern, which is compiled once.
+/// Whether a string matches a pattern, which is compiled once.
 macro_rules! is_match {
     ($text:expr, $pattern:expr) => {{
         static PATTERN: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new($pattern).ok());
@@ -16,7 +16,7 @@ macro_rules! is_match {
 }
 
 const SECOND: i64 = 1_000_000_000;
-/// The units of durations: their symbols, what their names begin with, and their nanoseconds.
+/// Duration units: their symbols, name prefixes and nanoseconds.
 const UNITS: [(&[&str], &str, i64); 8] = [
     (&["ns"], "nano", 1),
     (&["us", "µs"], "micro", 1_000),
@@ -28,7 +28,7 @@ const UNITS: [(&[&str], &str, i64); 8] = [
     (&["w", "wk"], "week", 7 * 24 * 3600 * SECOND),
 ];
 
-/// Whether a schema of this type may name this format. Any other means nothing.
+/// Whether this format applies to this type. Other formats are ignored.
 pub(super) fn is_known(ty: &str, format: &str) -> bool {
     match ty {
         "" | "string" => check(format).is_some(),
@@ -38,12 +38,12 @@ pub(super) fn is_known(ty: &str, format: &str) -> bool {
     }
 }
 
-/// Whether a text has a format.
+/// Whether a string is valid in a format.
 pub(super) fn fits(format: &str, text: &str) -> bool {
     check(format).is_none_or(|fits| fits(text))
 }
 
-/// Whether a type of this format has room for a number.
+/// Whether a number is in range for this type and format.
 pub(super) fn holds(ty: &str, format: &str, number: f64) -> bool {
     match (ty, format) {
         ("integer", "int32") => f64::from(number as i32) == number,
@@ -53,7 +53,7 @@ pub(super) fn holds(ty: &str, format: &str, number: f64) -> bool {
     }
 }
 
-/// The nanoseconds of a duration as Go writes it, or as Scala does: `3 days`, `1w2d`.
+/// Parses a duration in Go's or Scala's notation (`3 days`, `1w2d`) into nanoseconds.
 pub(super) fn duration(text: &str) -> Option<i64> {
     static TERM: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"([0-9]+)\s*([A-Za-zµ]+)").ok());
     let nanos = |term: regex::Captures<'_>| {
@@ -65,7 +65,7 @@ pub(super) fn duration(text: &str) -> Option<i64> {
     trireme_machinery::duration::parse(text).ok().or_else(as_scala)
 }
 
-/// The check of a format of texts. Dashes in its name do not count.
+/// The validator for a string format. Dashes in the format's name are ignored.
 fn check(format: &str) -> Option<fn(&str) -> bool> {
     Some(match format.replace('-', "").as_str() {
         "bsonobjectid" => |text| is_match!(text, "^[[:xdigit:]]{24}$"),
@@ -107,7 +107,7 @@ fn is_date_time(text: &str) -> bool {
     is_date(date) && is_match!(time, "^([01][0-9]|2[0-3])(:[0-5][0-9]){2}(.[0-9]+)?([Zz]|[+-][0-9]{2}:[0-9]{2})$")
 }
 
-/// One address of RFC 5322, as Go's `mail.ParseAddress` reads it: bare, behind a name, or alone in a group.
+/// One RFC 5322 address, as Go's `mail.ParseAddress` accepts it: bare, after a name, or alone in a group.
 fn is_email(text: &str) -> bool {
     const LETTER: &str = r#"[^[:cntrl:] ()<>\[\]:;@\\,."]"#;
     const QUOTED: &str = r#"([^[:cntrl:]"\\]|\t|\\[^[:cntrl:]])"#;
@@ -125,7 +125,8 @@ fn is_uuid(text: &str) -> bool {
     is_match!(text, "^[[:xdigit:]]{8}(-?[[:xdigit:]]{4}){3}-?[[:xdigit:]]{12}$")
 }
 
-/// Labels before a top-level domain of letters; or one alone, which may have a dash only in its second place.
+/// Labels followed by an alphabetic top-level domain, or a single label, which may have a dash only as its second
+/// character.
 fn is_hostname(text: &str) -> bool {
     let is_short = text.len() <= 255 && text.split('.').all(|label| label.len() <= 63);
     is_short
@@ -133,7 +134,7 @@ fn is_hostname(text: &str) -> bool {
             || is_match!(text, r"^[0-9\pS\pL]-?[0-9\pS\pL]*$"))
 }
 
-/// How many bits an IP address has. The numbers of IPv4 may have zeros in front.
+/// The number of bits in an IP address. IPv4 octets may have leading zeros.
 fn address_bits(text: &str) -> Option<u8> {
     if text.split('.').count() == 4 && text.split('.').all(|number| decimal(number).is_some()) {
         return Some(32);
@@ -150,7 +151,7 @@ fn is_cidr(text: &str) -> bool {
     bits.is_some_and(|(address, prefix)| prefix <= address)
 }
 
-/// 6, 8 or 20 bytes, in groups of one or two, or in a row.
+/// 6, 8 or 20 bytes, in groups of one or two, or without separators.
 fn is_mac(text: &str) -> bool {
     is_match!(text, "^([[:xdigit:]]{12}|[[:xdigit:]]{16}|[[:xdigit:]]{40})$")
         || [(':', 2), ('-', 2), ('.', 4)].into_iter().any(|(separator, digits)| {
@@ -165,7 +166,7 @@ fn is_rgb_color(text: &str) -> bool {
     parts.split(',').count() == 3 && parts.split(',').map(str::trim).all(is_byte)
 }
 
-/// The sum of the digits of an ISBN, each times its weight. X is ten.
+/// The weighted sum of an ISBN's digits. X counts as ten.
 fn checksum(digits: &str, weights: impl Iterator<Item = u32>) -> u32 {
     digits.chars().zip(weights).map(|(digit, weight)| digit.to_digit(10).unwrap_or(10) * weight).sum()
 }

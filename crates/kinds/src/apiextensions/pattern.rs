@@ -2,22 +2,22 @@
 
 use serde::Deserialize;
 
-/// What texts have to match, in the syntax of Go; empty if any will do.
+/// A regular expression in Go's syntax. An empty one matches everything.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 pub(crate) struct Pattern(String);
 
 impl Pattern {
-    /// As it was written.
+    /// The source text.
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Why it is no regular expression.
+    /// The error if it is not a valid regular expression.
     pub(crate) fn error(&self) -> Option<String> {
         trireme_cel::pattern(&self.0).err().map(|error| error.to_string())
     }
 
-    /// Whether a text matches it. What is no regular expression refuses nothing.
+    /// Whether a string matches. An invalid pattern matches everything.
     pub(crate) fn matches(&self, text: &str) -> bool {
         self.0.is_empty() || trireme_cel::pattern(&self.0).ok().is_none_or(|regex| regex.is_match(text))
     }

@@ -8,7 +8,7 @@ use trireme_machinery::path::Path;
 
 use super::pattern::Pattern;
 
-/// What is said of one value. What is not said is empty.
+/// The schema of one value. Unset keywords are empty.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Props {
@@ -43,10 +43,10 @@ pub(crate) struct Props {
     pub(crate) any_of: Vec<Props>,
     pub(crate) one_of: Vec<Props>,
     pub(crate) not: Option<Box<Props>>,
-    /// Fields that it does not name are kept.
+    /// Unknown fields are preserved.
     #[serde(rename = "x-kubernetes-preserve-unknown-fields")]
     pub(crate) preserves: Option<bool>,
-    /// The value is an object of Kubernetes itself, with metadata.
+    /// The value is an embedded Kubernetes object, with metadata.
     #[serde(rename = "x-kubernetes-embedded-resource")]
     pub(crate) embedded: bool,
     #[serde(rename = "x-kubernetes-int-or-string")]
@@ -61,7 +61,7 @@ pub(crate) struct Props {
     pub(crate) map_type: Option<String>,
     #[serde(rename = "x-kubernetes-validations")]
     pub(crate) rules: Vec<Rule>,
-    // What OpenAPI has and definitions may not.
+    // OpenAPI keywords that definitions may not use.
     #[serde(rename = "$ref")]
     pub(crate) reference: Option<String>,
     #[serde(rename = "$schema")]
@@ -73,27 +73,27 @@ pub(crate) struct Props {
     pub(crate) additional_items: Option<Value>,
 }
 
-/// What is said of the values of keys that `properties` does not name.
+/// The schema for keys that `properties` does not list.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Additional {
-    /// Whether there may be any.
+    /// Whether such keys are allowed.
     Allowed(bool),
-    /// They are like this.
+    /// The schema of their values.
     Of(Box<Props>),
 }
 
-/// What is said of a list's items.
+/// The schema of a list's items.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Items {
-    /// Of each.
+    /// One schema for all items.
     Each(Box<Props>),
-    /// Of the first, the second, and so on, which definitions may not say.
+    /// One schema per position, which definitions may not use.
     InTurn(Vec<Props>),
 }
 
-/// A rule in the Common Expression Language, with what is said where it is broken.
+/// A CEL rule, with the message for a violation.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Rule {
@@ -105,12 +105,12 @@ pub(crate) struct Rule {
     pub(crate) optional_old_self: Option<bool>,
 }
 
-/// What a schema says of a key.
+/// How a schema describes a key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Child<'a> {
-    /// This of its value.
+    /// The schema of its value.
     Known(&'a Props),
-    /// That it may be there.
+    /// The key is allowed, without a schema.
     Allowed,
 }
 
@@ -128,7 +128,7 @@ impl<'a> Child<'a> {
 // === impl Props ===
 
 impl Props {
-    /// What is said of a key; None: nothing.
+    /// How the schema describes a key; `None` if the key is unknown.
     pub(crate) fn child(&self, key: &str) -> Option<Child<'_>> {
         if let Some(property) = self.properties.get(key) {
             return Some(Child::Known(property));
@@ -139,7 +139,7 @@ impl Props {
         }
     }
 
-    /// What is said of each item.
+    /// The schema of each item.
     pub(crate) fn item(&self) -> Option<&Props> {
         match self.items.as_ref()? {
             Items::Each(props) => Some(props),
@@ -147,7 +147,7 @@ impl Props {
         }
     }
 
-    /// What is said of the values of keys that it does not name.
+    /// The schema of additional properties.
     pub(crate) fn additional(&self) -> Option<&Props> {
         match self.additional_properties.as_ref()? {
             Additional::Of(props) => Some(props),
@@ -155,12 +155,12 @@ impl Props {
         }
     }
 
-    /// Whether fields that it does not name are kept.
+    /// Whether unknown fields are preserved.
     pub(crate) fn preserves(&self) -> bool {
         self.preserves == Some(true)
     }
 
-    /// All schemas within this one, however deep, and itself.
+    /// This schema and all its descendants.
     pub(crate) fn all(&self) -> Vec<&Props> {
         let mut found = vec![self];
         let mut next = 0;
@@ -173,7 +173,7 @@ impl Props {
         found
     }
 
-    /// The part that a path like `.spec.replicas` leads to, and the path as errors name it. `keys`: a step may also be
+    /// The subschema at a path such as `.spec.replicas`, and the path as shown in errors. `keys`: a step may also be
     /// written as `['a.b']`.
     pub(crate) fn find<'a>(&'a self, path: &'a str, keys: bool) -> Result<(&'a Props, Path), String> {
         let missing = || "does not refer to a valid field".to_owned();

@@ -10,7 +10,8 @@ use serde_json::Value;
 
 use super::props::{Child, Props};
 
-/// Each item of a list with what it was in the `old` list. Only lists with keys tell that; of equal keys the first counts.
+/// Pairs each list item with its counterpart in the `old` list. Only map lists can be correlated, and for duplicate
+/// keys the first item wins.
 pub(super) fn correlate<'a>(
     props: &Props,
     items: &'a [Value],
@@ -23,7 +24,7 @@ pub(super) fn correlate<'a>(
     items.iter().map(move |item| (item, known.get(&identity(item)).copied()))
 }
 
-/// Whether a value is what it was. The order of a list with keys does not count, and a field without a schema counts as changed.
+/// Whether a value is unchanged. The order of a map list is ignored, and a field without a schema counts as changed.
 pub(super) fn is_unchanged(props: &Props, value: &Value, old: Option<&Value>) -> bool {
     match (value, old, props.item()) {
         (Value::Object(fields), Some(Value::Object(before)), _) => {

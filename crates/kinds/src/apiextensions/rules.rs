@@ -10,12 +10,11 @@ use super::cel::{Compiled, Declared};
 use super::props::{Props, Rule};
 use crate::check::in_order;
 
-/// What one expression may cost for all values that it is about, and what all may cost.
+/// The cost limit for one expression over all the values that it applies to, and the limit for all expressions.
 const MAX_RULE: u64 = 10_000_000;
 const MAX_TOTAL: u64 = 100_000_000;
 
-/// Says what is wrong with the rules of a schema that is structural. Where `errors` has something of a part already, its rules are
-/// not looked at.
+/// Validates the rules of a structural schema. Rules are skipped for subschemas that already have entries in `errors`.
 pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
     if props.all().iter().all(|props| props.rules.is_empty()) {
         return;
@@ -32,27 +31,27 @@ pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// What holds below a node.
+/// State inherited from a node's ancestors.
 #[derive(Debug, Clone)]
 struct Inherited {
-    /// How often such a value can be in an object, if maps and lists around it are bounded.
+    /// How many such values an object can hold, if the enclosing maps and lists are bounded.
     times: Option<u64>,
-    /// The first part around it whose old and new values can't be told to belong together.
+    /// The first ancestor whose old and new values cannot be correlated.
     unmatched: Option<Path>,
 }
 
 #[derive(Default)]
 struct Rules {
     errors: ErrorList,
-    /// The fields that have other mistakes.
+    /// The fields that have other errors.
     wrong: Vec<String>,
     total: u64,
-    /// The dearest rules, the first first.
+    /// The most expensive rules, in descending order of cost.
     dearest: Vec<(Path, u64)>,
 }
 
 impl Rules {
-    /// Rules of the parts come before those of the whole.
+    /// Rules of children are checked before those of their parent.
     fn node(&mut self, props: &Props, declared: Option<&Declared>, at: &Path, around: &Inherited) {
         let times = |each: Option<i64>| around.times.zip(each).map(|(times, each)| times.saturating_mul(bounded(each)));
         if let Some(values) = props.additional() {
@@ -63,7 +62,7 @@ impl Rules {
             let at = at.child("properties").key(name);
             match declared.and_then(|declared| declared.field(name)) {
                 Some(declared) => self.node(property, Some(declared), &at, around),
-                // Expressions have no name for it, and yet it may have rules of its own.
+                // Expressions cannot name this field, but it may still have its own rules.
                 None => {
                     self.node(property, Declared::new(property, property.embedded, "selfType").as_ref(), &at, around)
                 }
@@ -118,7 +117,7 @@ impl Rules {
         }
     }
 
-    /// Adds what an expression may cost.
+    /// Adds an expression's estimated cost.
     fn cost(&mut self, key: &str, cost: Range, times: u64, at: &Path) {
         let (cost, at) = (cost.max.saturating_mul(times), at.child(key));
         if cost > MAX_RULE {
@@ -152,7 +151,7 @@ fn too_dear(what: &str, cost: u64, limit: u64) -> String {
     )
 }
 
-/// A rule as Go writes it.
+/// A rule as Go prints it.
 fn shown(rule: &Rule) -> String {
     let json = |value: Value| go::json(&value);
     in_order([
@@ -171,7 +170,8 @@ mod tests {
 
     use super::*;
 
-    /// `TestCostEstimation` of `k8s.io/apiextensions-apiserver/pkg/apiserver/schema/cel`: of a schema as it is, and with a bound.
+    /// `TestCostEstimation` of `k8s.io/apiextensions-apiserver/pkg/apiserver/schema/cel`: each schema without and with
+    /// a bound.
     #[test]
     fn what_rules_are_estimated_to_cost() {
         let list = |item: Value| json!({"type": "array", "items": item});
@@ -216,7 +216,7 @@ mod tests {
         }
     }
 
-    /// In the words of `pkg/apis/apiextensions/validation`.
+    /// The messages are those of `pkg/apis/apiextensions/validation`.
     #[test]
     fn rules_that_do_not_fit_or_cost_too_much_are_refused() {
         let told = |schema: Value| {

@@ -6,19 +6,19 @@ use trireme_machinery::path::Path;
 use super::props::{Additional, Items, Props, Rule};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
-/// What a rule may call a mistake.
+/// The reasons that a rule may specify.
 const REASONS: [&str; 4] = ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
-/// What holds below a node.
+/// State inherited from a node's ancestors.
 #[derive(Debug, Clone, Default)]
 struct Inherited {
-    /// It says something of an object's metadata.
+    /// Whether the node describes an object's metadata.
     in_metadata: bool,
-    /// Why there may be no defaults.
+    /// Why defaults are not allowed here.
     no_defaults: Option<String>,
 }
 
-/// What is wrong with a schema.
+/// Validates a schema.
 pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
     node(props, at, true, &Inherited::default(), errors);
 }
@@ -80,7 +80,7 @@ fn node(props: &Props, at: &Path, is_root: bool, around: &Inherited, errors: &mu
     }
 }
 
-/// Definitions know a part of OpenAPI only.
+/// Definitions support only a subset of OpenAPI.
 fn openapi(props: &Props, at: &Path, around: &Inherited, errors: &mut ErrorList) {
     if !props.ty.is_empty() && !TYPES.contains(&props.ty.as_str()) {
         errors.push(field::not_supported(&at.child("type"), &props.ty, TYPES));
@@ -179,7 +179,7 @@ fn lists(props: &Props, at: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// What the items of a list are known by.
+/// Validates the keys of a map list.
 fn map_keys(keys: &[String], item: &Props, items_at: &Path, keys_at: &Path, errors: &mut ErrorList) {
     for (index, key) in keys.iter().enumerate() {
         let at = items_at.child("properties").key(key);

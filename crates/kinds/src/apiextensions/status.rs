@@ -9,7 +9,7 @@ use super::{approval, ca_bundle, is_established};
 
 const OF_RESOURCES: &[&str] = &["plural", "singular", "shortNames"];
 const OF_KINDS: &[&str] = &["kind", "listKind"];
-/// Each of a definition's names, those that it competes with, and the reason if it is taken.
+/// Each of a definition's names, the names that it can conflict with, and the reason for a conflict.
 const NAMES: [(&str, &[&str], &str); 5] = [
     ("plural", OF_RESOURCES, "PluralConflict"),
     ("singular", OF_RESOURCES, "SingularConflict"),
@@ -18,7 +18,7 @@ const NAMES: [(&str, &[&str], &str); 5] = [
     ("listKind", OF_KINDS, "ListKindConflict"),
 ];
 
-/// Brings the status of a definition up to date, given `all` definitions. Once established, it stays so.
+/// Updates a definition's status, given `all` definitions. An established definition stays established.
 pub fn settle(definition: &mut Value, all: &[Value], now: &str) {
     let conflict = accept_names(definition, all);
     match &conflict {
@@ -38,7 +38,7 @@ pub fn settle(definition: &mut Value, all: &[Value], now: &str) {
     approval::set_condition(definition, now);
 }
 
-/// Gives a definition each name that is free in its group. Answers the reason and the message of the last conflict.
+/// Accepts each of a definition's names that is free in its group. Returns the reason and message of the last conflict.
 fn accept_names(definition: &mut Value, all: &[Value]) -> Option<(&'static str, String)> {
     let is_rival = |other: &&Value| {
         other["spec"]["group"] == definition["spec"]["group"] && meta::name(other) != meta::name(definition)
@@ -65,7 +65,7 @@ fn accept_names(definition: &mut Value, all: &[Value]) -> Option<(&'static str, 
     conflict
 }
 
-/// A name, or those of a list.
+/// A single name, or the names in a list.
 fn each(names: &Value) -> impl Iterator<Item = &str> {
     tree::items(names).chain([names]).filter_map(Value::as_str)
 }

@@ -6,7 +6,7 @@ use trireme_machinery::path::Path;
 
 use super::props::{Additional, Items, Props};
 
-/// Where a schema stands.
+/// A schema's position in the tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Level {
     Root,
@@ -14,7 +14,7 @@ enum Level {
     Field,
 }
 
-/// The first part of OpenAPI in a schema that definitions may not use.
+/// The first OpenAPI keyword in a schema that definitions may not use.
 pub(super) fn unsupported(props: &Props) -> Option<String> {
     props.all().into_iter().find_map(|props| {
         let used = [
@@ -33,7 +33,7 @@ pub(super) fn unsupported(props: &Props) -> Option<String> {
     })
 }
 
-/// Why a schema is not structural.
+/// Checks that a schema is structural.
 pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
     node(props, Level::Root, at, errors);
     complete(props, props, at, at, errors);
@@ -106,7 +106,7 @@ fn typed(props: &Props, level: Level, at: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// What an object of Kubernetes has anyway can hardly be restricted.
+/// A schema can place almost no restrictions on an object's metadata.
 fn metadata(props: &Props, level: Level, at: &Path, errors: &mut ErrorList) {
     let at = |name: &str| at.child("properties").key(name);
     for name in ["kind", "apiVersion"] {
@@ -131,7 +131,7 @@ fn metadata(props: &Props, level: Level, at: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// What a value is checked for, beside its type. The two ways to say "a number or a text" are let pass.
+/// Checks the value validations, apart from the type. The two int-or-string patterns are allowed.
 fn conditions(props: &Props, skip_any: bool, skip_first: bool, at: &Path, errors: &mut ErrorList) {
     if !skip_any {
         for (index, props) in props.any_of.iter().enumerate() {
@@ -153,7 +153,7 @@ fn conditions(props: &Props, skip_any: bool, skip_first: bool, at: &Path, errors
     }
 }
 
-/// A schema under `allOf` and the like checks values and says nothing of their types.
+/// A schema under `allOf` and similar keywords may validate values but not specify their types.
 fn nested(props: &Props, skip_any: bool, at: &Path, errors: &mut ErrorList) {
     conditions(props, skip_any, false, at, errors);
     if let Some(item) = props.item() {
@@ -191,8 +191,8 @@ fn nested(props: &Props, skip_any: bool, at: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// What `checks` says of a value's parts has to be about parts that the schema `of` the value has. `at` is where that stands, `from`
-/// where the checks do.
+/// Every child that `checks` validates must exist in the schema `of` the value. `at` is that schema's path, and `from`
+/// is the path of the checks.
 fn complete(checks: &Props, of: &Props, at: &Path, from: &Path, errors: &mut ErrorList) {
     let lists = [("allOf", &checks.all_of), ("anyOf", &checks.any_of), ("oneOf", &checks.one_of)];
     let several = lists.into_iter().flat_map(|(name, list)| {

@@ -19,13 +19,13 @@ use crate::check::{Node, immutable, in_order};
 
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
 const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
-/// The conditions under which the names of a definition are settled.
+/// The conditions under which a definition's names are settled.
 const ESTABLISHED: &str = "Established";
 const MAX_SELECTABLE: usize = 8;
-/// How upstream's versions of conversion reviews are called.
+/// The ConversionReview versions that upstream supports.
 const REVIEWS: [&str; 2] = ["v1", "v1beta1"];
 
-/// Of a new definition.
+/// Validates a new definition.
 pub(super) fn create(definition: &Value, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     named(definition, errors);
     spec(&Node::of(definition, "spec"), interrupt, errors);
@@ -33,7 +33,7 @@ pub(super) fn create(definition: &Value, interrupt: Option<&Interrupt>, errors: 
     errors.extend(approval::validate(definition, None));
 }
 
-/// Of a changed one.
+/// Validates an update.
 pub(super) fn update(new: &Value, old: &Value, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let (now, before) = (Node::of(new, "spec"), Node::of(old, "spec"));
     spec(&now, interrupt, errors);
@@ -48,7 +48,7 @@ pub(super) fn update(new: &Value, old: &Value, interrupt: Option<&Interrupt>, er
     errors.extend(approval::validate(new, Some(old)));
 }
 
-/// Of one whose status is written. Its `storedVersions` are the writer's business, as they are upstream.
+/// Validates a status update. As upstream, `storedVersions` is left to the client.
 pub(super) fn update_status(definition: &Value, _: &Value, errors: &mut ErrorList) {
     names(&Node::of(definition, "status").get("acceptedNames"), errors);
 }
@@ -59,7 +59,7 @@ pub fn is_established(definition: &Value) -> bool {
     conditions::holds(definition, ESTABLISHED)
 }
 
-/// A definition is called like its resource.
+/// A definition must be named after its resource.
 fn named(definition: &Value, errors: &mut ErrorList) {
     let spec = Node::of(definition, "spec");
     let wanted = format!("{}.{}", spec.get("names").str("plural"), spec.str("group"));
@@ -145,20 +145,20 @@ fn versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorLi
 /// Checks a part of a version.
 type CheckPart = fn(&Part<'_>, &mut ErrorList);
 
-/// The parts of a version beside its schema, how they are called above all versions, and what is checked of them.
+/// The parts of a version other than its schema, with their hoisted field names and their checks.
 const PARTS: [(&str, &str, CheckPart); 3] = [
     ("subresources", "subresources", subresources),
     ("additionalPrinterColumns", "additionalPrinterColumns", columns),
     ("selectableFields", "selectableFields", selectable),
 ];
 
-/// A part of a version, and the version.
+/// A part of a version, with that version.
 struct Part<'a> {
     node: Node<'a>,
     version: Node<'a>,
 }
 
-/// A part of all versions: once where they are the same.
+/// A part from each version, or just once if it is the same in all.
 fn alike<'a>(spec: &Node<'a>, versions: &[Node<'a>], key: &str, above: &str) -> Vec<Part<'a>> {
     let part = |version: &Node<'a>| Part { node: version.get(key), version: version.clone() };
     let Some(first) = versions.first().map(part) else { return Vec::new() };
@@ -169,7 +169,7 @@ fn alike<'a>(spec: &Node<'a>, versions: &[Node<'a>], key: &str, above: &str) -> 
     versions.iter().map(part).collect()
 }
 
-/// The versions as upstream writes them, which has what they share elsewhere.
+/// The versions as upstream prints them, with shared parts hoisted out.
 fn shown(spec: &Node<'_>, versions: &[Node<'_>]) -> String {
     if versions.is_empty() {
         return "null".to_owned();
@@ -245,7 +245,8 @@ fn validation(part: &Part<'_>, interrupt: Option<&Interrupt>, errors: &mut Error
     }
 }
 
-/// A status that is written on its own is judged by its own schema, so the root may say nothing that would bear on it.
+/// The status subresource is validated against its own schema, so the root may not have validations that would affect
+/// it.
 fn root_with_status(root: &Node<'_>, errors: &mut ErrorList) {
     const ALLOWED: &str = "Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum MaxLength \
                            MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties \
@@ -371,7 +372,7 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
     }
     conversion.required_one_of("strategy", &["None", "Webhook"], errors);
     let webhook = conversion.get("webhook");
-    // Upstream knows these two without the webhook around them.
+    // Upstream reports these two fields without the enclosing webhook in their path.
     let below = |key: &str, name: &str| Node { value: webhook.get(key).value, path: conversion.path.child(name) };
     let client = below("clientConfig", "webhookClientConfig");
     let reviews = below("conversionReviewVersions", "conversionReviewVersions");
@@ -408,7 +409,7 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// What is wrong with a definition's status.
+/// Validates a definition's status.
 fn status(definition: &Value, errors: &mut ErrorList) {
     let status = Node::of(definition, "status");
     names(&status.get("acceptedNames"), errors);

@@ -11,13 +11,13 @@ use super::findings::Findings;
 use super::props::{Additional, Props};
 use super::{formats, ratcheting};
 
-/// How much work one value may take. A unit is about what reading a byte takes; `allOf` and its like multiply the work, and
-/// upstream has no bound on it.
+/// The work limit for one value. A unit is about the cost of reading a byte. `allOf` and similar keywords multiply the
+/// work, and upstream does not bound it.
 const BUDGET: usize = 128 << 20;
-/// What it takes to look at a value.
+/// The cost of visiting a value.
 const VISIT: usize = 32;
 
-/// Says what of a value does not fit. What an update leaves as it was (`old`) is not judged again.
+/// Validates a value. Parts that an update leaves unchanged from `old` are not validated again.
 pub(crate) fn validate(props: &Props, value: &Value, old: Option<&Value>, at: &Path, errors: &mut ErrorList) {
     let validator = Validator { at, spent: Cell::new(0) };
     let mut found = Findings::default();
@@ -32,7 +32,7 @@ pub(crate) fn validate(props: &Props, value: &Value, old: Option<&Value>, at: &P
 struct Validator<'a> {
     /// The path of the value.
     at: &'a Path,
-    /// Of the [`BUDGET`].
+    /// How much of the [`BUDGET`] has been used.
     spent: Cell<usize>,
 }
 
@@ -56,7 +56,7 @@ impl Validator<'_> {
         field::invalid(&self.place(name), value, format!("{name} in body {why}"))
     }
 
-    /// About the schema as a whole: upstream names no field there.
+    /// An error about the schema as a whole, for which upstream names no field.
     fn composite(&self, why: String) -> Error {
         field::invalid(self.at, "", why)
     }
@@ -208,7 +208,7 @@ impl Validator<'_> {
             self.spend(found.bytes() / 4);
             found
         };
-        // How many of the alternatives fit, up to `enough`, and the mistakes of the one that was most likely meant.
+        // How many alternatives match, up to `enough`, and the errors of the one that was most likely intended.
         let choose = |alternatives: &[Props], enough: usize| {
             let mut fitting = 0;
             let judged = alternatives.iter().map(judge).take_while(|found| {
@@ -267,7 +267,7 @@ fn is_same(one: &Value, other: &Value) -> bool {
     one == other || matches!((one.as_f64(), other.as_f64()), (Some(one), Some(other)) if one == other)
 }
 
-/// Whether a number is whole but for what is lost in a division.
+/// Whether a number is an integer, allowing for rounding in a division.
 fn is_whole(number: f64) -> bool {
     (number - number.round()).abs() < 1e-9
 }
@@ -293,7 +293,7 @@ mod tests {
         assert!(errors(&either, vec!["x"; 1000]).is_empty());
         let long = "x".repeat(100_000);
         assert!(errors(&json!({"enum": [long]}), vec!["x"; 5000]).len() < 50);
-        // What was not looked at to its end is not taken.
+        // A value that could not be fully validated is rejected.
         let [error] = &errors(&json!({"allOf": vec![json!({}); 2000]}), vec![&long; 20])[..] else { panic!() };
         assert!(error.detail.ends_with("exceeds its budget"));
     }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apiregistration.k8s.io", "v1", "APIService", "apiservices")
         .free_finalizers()
@@ -66,7 +66,7 @@ impl Hooks for ApiService {
     }
 
     fn prepare_create(&self, service: &mut Value, ctx: &Context<'_>) {
-        // One that this server serves itself is available from the start.
+        // A locally served APIService is available from the start.
         if cells::at(service, "spec.service").is_null() {
             service["status"]["conditions"] = json!([{
                 "type": "Available",

@@ -4,6 +4,6 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::absent;
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
     &[("io.k8s.kube-aggregator.pkg.apis.apiregistration.v1.ServiceReference", |o| absent(o, "port", 443))];

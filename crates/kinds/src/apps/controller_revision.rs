@@ -11,7 +11,7 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "ControllerRevision", "controllerrevisions")
         .table(TABLE)
@@ -19,7 +19,7 @@ pub(crate) fn definition() -> Definition {
         .check_update(validate_update)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Controller", "string", words("Controller of the object"), |o, _| controller(o).into()),

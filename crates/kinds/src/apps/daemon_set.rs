@@ -13,7 +13,7 @@ use trireme_machinery::field::{self, ErrorList};
 
 use trireme_machinery::meta;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "DaemonSet", "daemonsets")
         .short(&["ds"])
@@ -32,7 +32,7 @@ impl Hooks for DaemonSet {
     }
 
     fn default(&self, set: &mut Value) {
-        // Upstream keeps the number in a field of its own, and everybody who writes a DaemonSet writes it.
+        // Upstream keeps the number in an internal field, and every DaemonSet write includes it.
         if meta::annotation(set, TEMPLATE_GENERATION).is_none_or(|number| number.parse::<i64>().is_err()) {
             meta::set_annotation(set, TEMPLATE_GENERATION, "0");
         }
@@ -70,7 +70,7 @@ impl Hooks for DaemonSet {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Desired", "integer", field("apps.v1.DaemonSetStatus", "desiredNumberScheduled"), |o, _| {
@@ -97,7 +97,7 @@ static TABLE: &[TableColumn] = &[
     wide("Selector", "string", field("apps.v1.DaemonSetSpec", "selector"), |o, _| cells::selector(o, "spec.selector")),
 ];
 
-/// Counts the templates of a DaemonSet.
+/// The annotation that counts a DaemonSet's template generations.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 fn validate(set: &Value, errors: &mut ErrorList) {

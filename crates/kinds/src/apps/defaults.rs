@@ -4,7 +4,7 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::{Object, absent, empty, ensure, items, object, text};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("apps.v1.Deployment", deployment),
     ("apps.v1.DaemonSet", daemon_set),
@@ -18,7 +18,8 @@ fn with_spec(obj: &mut Object, set: impl FnOnce(&mut Object)) {
     }
 }
 
-/// Upstream can't tell a missing bound from 0, which shows where another type of strategy leaves them without defaults.
+/// Upstream cannot distinguish a missing bound from 0. This shows when another strategy type leaves the bounds
+/// undefaulted.
 fn unused_bounds(strategy: &mut Object) {
     if let Some(rolling) = object(strategy, "rollingUpdate") {
         absent(rolling, "maxUnavailable", 0);
@@ -63,7 +64,7 @@ fn daemon_set(set: &mut Object) {
 fn stateful_set(set: &mut Object) {
     with_spec(set, |spec| {
         empty(spec, "podManagementPolicy", "OrderedReady");
-        // Upstream's conversion writes these, whatever the client said.
+        // Upstream's conversion sets these regardless of what the client sent.
         for claim in items(spec, "volumeClaimTemplates") {
             claim.insert("apiVersion".to_owned(), "v1".into());
             claim.insert("kind".to_owned(), "PersistentVolumeClaim".into());

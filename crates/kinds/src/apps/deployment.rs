@@ -11,7 +11,7 @@ use crate::workload;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "Deployment", "deployments")
         .short(&["deploy"])
@@ -54,7 +54,7 @@ impl Hooks for Deployment {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Ready", "string", words("Number of the pod with ready state"), |o, _| {

@@ -11,7 +11,7 @@ use crate::workload;
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "ReplicaSet", "replicasets")
         .short(&["rs"])
@@ -53,7 +53,7 @@ impl Hooks for ReplicaSet {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Desired", "integer", field("apps.v1.ReplicaSetSpec", "replicas"), |o, _| cells::number(o, "spec.replicas")),

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "StatefulSet", "statefulsets")
         .short(&["sts"])
@@ -39,7 +39,7 @@ impl Hooks for StatefulSet {
     fn warnings(&self, set: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
         let mut warnings = pod_warnings::of_workload(set, old, &["spec", "template"]);
         for claim in Node::of(set, "spec").list("volumeClaimTemplates") {
-            // These are the paths that upstream tells.
+            // These are the paths that upstream reports.
             let path = if old.is_some() { claim.path.child("Spec") } else { claim.path };
             warnings.extend(storage_warnings::of_claim_spec(&Node { value: &claim.value["spec"], path }));
         }
@@ -53,7 +53,7 @@ impl Hooks for StatefulSet {
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
-        // These can't change, so they are judged once.
+        // These are immutable, so they are validated only once.
         let spec = Node::of(obj, "spec");
         for claim in spec.list("volumeClaimTemplates") {
             pod_spec::claim_spec(&claim.get("spec"), &mut errors);
@@ -76,7 +76,7 @@ impl Hooks for StatefulSet {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Ready", "string", words("Number of the pod with ready state"), |o, _| {
@@ -113,7 +113,7 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     workload::always_running(&spec, &spec.get("template"), "StatefulSet", errors);
 }
 
-/// The template with what every Pod of the set has of its own: a host name, and the volumes of its claims.
+/// Validates the template together with what the set adds to each Pod: a hostname and the volumes of its claims.
 fn template(spec: &Node<'_>, errors: &mut ErrorList) {
     let template = spec.get("template");
     let mut value = template.value.clone();

@@ -4,6 +4,6 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::absent;
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
     &[("authentication.v1.TokenRequestSpec", |o| absent(o, "expirationSeconds", 3600))];

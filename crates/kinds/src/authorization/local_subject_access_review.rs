@@ -2,7 +2,7 @@
 
 use crate::definition::Definition;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("authorization.k8s.io", "v1", "LocalSubjectAccessReview", "localsubjectaccessreviews")
         .only(&["create"])

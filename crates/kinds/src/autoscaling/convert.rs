@@ -10,7 +10,7 @@ const CURRENT_METRICS: &str = "autoscaling.alpha.kubernetes.io/current-metrics";
 const BEHAVIOR: &str = "autoscaling.alpha.kubernetes.io/behavior";
 pub(super) const DEFAULT_CPU_PERCENT: i64 = 80;
 
-/// Version 2 of a version 1.
+/// Converts v1 to v2.
 pub(super) fn upgrade(mut obj: Value) -> Value {
     obj["apiVersion"] = "autoscaling/v2".into();
     let mut noted = take_annotations(&mut obj);
@@ -39,14 +39,14 @@ pub(super) fn upgrade(mut obj: Value) -> Value {
         obj["status"]["conditions"] = conditions.into();
     }
     if let Some(status) = obj["status"].as_object_mut() {
-        // Always encoded by version 2, and only by it if there is none.
+        // v2 always encodes these fields, even when they are unset.
         status.entry("currentMetrics").or_insert(Value::Null);
         status.entry("desiredReplicas").or_insert(0.into());
     }
     obj
 }
 
-/// Version 1 of a version 2.
+/// Converts v2 to v1.
 pub(super) fn downgrade(mut obj: Value) -> Value {
     obj["apiVersion"] = "autoscaling/v1".into();
     take_annotations(&mut obj);
@@ -102,7 +102,7 @@ fn cpu(percent: Value) -> Value {
     json!({"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": percent}}})
 }
 
-/// Takes the notes of a conversion out of the annotations.
+/// Removes and returns the conversion annotations.
 fn take_annotations(obj: &mut Value) -> Map<String, Value> {
     let mut taken = Map::new();
     let Some(metadata) = obj["metadata"].as_object_mut() else { return taken };
@@ -125,7 +125,7 @@ enum Direction {
     Down,
 }
 
-/// One metric, or what was measured of it, in the other version.
+/// Converts one metric spec or metric status to the other version.
 fn metric(metric: &Value, measured: bool, direction: Direction) -> Value {
     let mut out = json!({"type": metric["type"]});
     for source in ["object", "pods", "resource", "containerResource", "external"] {
@@ -139,7 +139,7 @@ fn metric(metric: &Value, measured: bool, direction: Direction) -> Value {
     out
 }
 
-/// What version 1 calls the amounts of a source: the value, the average value and the average utilisation.
+/// The v1 names of a source's amounts: the value, the average value and the average utilization.
 fn amounts(source: &str, measured: bool) -> [(&'static str, &'static str); 3] {
     match (source, measured) {
         ("object", false) => [("targetValue", "value"), ("averageValue", "averageValue"), ("", "")],
@@ -157,7 +157,7 @@ fn amounts(source: &str, measured: bool) -> [(&'static str, &'static str); 3] {
     }
 }
 
-/// What both versions have and where version 2 keeps it.
+/// The fields common to both versions, with their paths in v2.
 fn names(source: &str) -> &'static [(&'static str, &'static [&'static str])] {
     match source {
         "object" => &[
@@ -237,7 +237,7 @@ fn source_down(source: &str, old: &Value, measured: bool) -> Value {
     out
 }
 
-/// The behavior as the type within Kubernetes is encoded: with the names of Go's fields, and none left out.
+/// The behavior as Kubernetes' internal type encodes it: with Go field names and no field omitted.
 fn go_behavior(behavior: &Value) -> Value {
     let rules = |rules: &Value| {
         if rules.is_null() {

@@ -6,7 +6,7 @@ use trireme_machinery::schema::DefaultFn;
 use super::convert::{DEFAULT_CPU_PERCENT, METRICS};
 use crate::defaults::{Object, absent, empty, ensure, fill_from, object};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("autoscaling.v1.HorizontalPodAutoscaler", first_version),
     ("autoscaling.v2.HorizontalPodAutoscaler", autoscaler),

@@ -12,7 +12,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("autoscaling", "v2", "HorizontalPodAutoscaler", "horizontalpodautoscalers")
         .short(&["hpa"])
@@ -48,7 +48,7 @@ impl Hooks for HorizontalPodAutoscaler {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Reference", "string", field("autoscaling.v2.HorizontalPodAutoscalerSpec", "scaleTargetRef"), |o, _| {
@@ -67,12 +67,12 @@ static TABLE: &[TableColumn] = &[
     AGE,
 ];
 
-/// The least number of Pods.
+/// The minimum number of Pods.
 pub(crate) fn min_pods(autoscaler: &Value) -> Value {
     cells::at(autoscaler, "spec.minReplicas").as_i64().map_or_else(|| "<unset>".to_owned(), |n| n.to_string()).into()
 }
 
-/// What is measured against what is wanted, metric by metric.
+/// The current and target values of each metric.
 pub(crate) fn targets(autoscaler: &Value) -> String {
     let statuses = cells::list(autoscaler, "status.currentMetrics");
     let all: Vec<String> = cells::list(autoscaler, "spec.metrics")
@@ -117,12 +117,12 @@ fn target(spec: &Value, status: &Value) -> String {
     }
 }
 
-/// Whether the target of an autoscaler is held to the rules.
+/// Whether an autoscaler's scale target is validated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Target {
-    /// It is.
+    /// The target is new, so it is validated.
     New,
-    /// It was there before.
+    /// The target is unchanged.
     Kept,
 }
 

@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler (v1 of autoscaling): an older form of version 2, whose rules hold for it.
+//! HorizontalPodAutoscaler (v1 of autoscaling), which is validated by the rules of v2.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -11,7 +11,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::TableColumn;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("autoscaling", "v1", "HorizontalPodAutoscaler", "horizontalpodautoscalers")
         .short(&["hpa"])
@@ -51,7 +51,7 @@ impl Hooks for HorizontalPodAutoscalerV1 {
     }
 
     fn bumps_generation(&self, new: &Value, old: &Value) -> bool {
-        // A part of the spec stands in annotations here.
+        // In v1, part of the spec is stored in annotations.
         HorizontalPodAutoscaler.bumps_generation(&self.upgrade(new.clone()), &self.upgrade(old.clone()))
     }
 }

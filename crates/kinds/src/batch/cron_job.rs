@@ -14,7 +14,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("batch", "v1", "CronJob", "cronjobs")
         .short(&["cj"])
@@ -56,7 +56,7 @@ impl Hooks for CronJob {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Schedule", "string", field("batch.v1.CronJobSpec", "schedule"), |o, _| cells::text(o, "spec.schedule")),
@@ -89,7 +89,7 @@ fn last_schedule(job: &Value, now: Timestamp) -> Value {
     }
 }
 
-/// Names of Jobs are that of the CronJob and a number behind it.
+/// A Job's name is the CronJob's name plus a numeric suffix.
 const MAX_NAME: usize = 52;
 
 fn validate_all(job: &Value, old: Option<&Value>, errors: &mut ErrorList) {

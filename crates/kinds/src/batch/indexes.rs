@@ -1,6 +1,6 @@
-//! Indexes of a Job in their short form: `1,3-5,7`.
+//! Job indexes in their compressed form: `1,3-5,7`.
 
-/// How many indexes there are; each must be below `completions`, and they must grow.
+/// Counts the indexes, which must be below `completions` and in increasing order.
 pub(super) fn count(text: &str, completions: i64) -> Result<i64, String> {
     if text.is_empty() {
         return Ok(0);
@@ -14,7 +14,7 @@ pub(super) fn count(text: &str, completions: i64) -> Result<i64, String> {
     Ok(total)
 }
 
-/// The first index that both have. Intervals that can't be read are passed over.
+/// The first index common to both. Unparsable intervals are skipped.
 pub(super) fn first_common(one: &str, other: &str, completions: i64) -> Option<i64> {
     let [mut one, mut other] =
         [one, other].map(|text| text.split(',').filter_map(|fragment| interval(fragment, completions).ok()).peekable());

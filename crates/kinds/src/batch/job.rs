@@ -22,7 +22,7 @@ use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wi
 const PODS_STAY: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
                          remove them or set propagationPolicy=Orphan to suppress this warning";
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("batch", "v1", "Job", "jobs")
         .category("all")
@@ -60,7 +60,7 @@ impl Hooks for Job {
     }
 
     fn settle_stored(&self, job: &mut Value) {
-        // A Job without labels is labelled like its Pods when it is read again.
+        // A Job without labels gets its Pod template's labels when it is read back.
         let labels = cells::at(job, "spec.template.metadata.labels").clone();
         if cells::at(job, "metadata.labels").as_object().is_none_or(Map::is_empty) && !labels.is_null() {
             job["metadata"]["labels"] = labels;
@@ -88,7 +88,7 @@ impl Hooks for Job {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Status", "string", words("Status of the job."), |o, _| status(o).into()),
@@ -130,7 +130,7 @@ fn duration(job: &Value, now: Timestamp) -> String {
     }
 }
 
-/// Labels of the Pods of a Job and the selector that finds them by its uid.
+/// Generates the labels of a Job's Pods and the selector that matches them by the Job's uid.
 fn generate_selector(job: &mut Value) {
     let (name, uid) = (meta::name(job).to_owned(), meta::uid(job).to_owned());
     let labels = tree::ensure_map(job, &["spec", "template", "metadata", "labels"]);
@@ -183,7 +183,7 @@ fn spec_and_selector(spec: &Node<'_>, errors: &mut ErrorList) {
     workload::template_labels(spec, true, None, errors);
 }
 
-/// The Pods of an indexed Job are called by their index.
+/// The Pods of an indexed Job are named after their index.
 fn name_allows_completions(job: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
     let completions = spec.int("completions");
     if spec.str("completionMode") == "Indexed" && completions > 0 {

@@ -1,11 +1,11 @@
-//! Schedules of CronJobs: five fields, or a word like `@daily`.
+//! CronJob schedules: five fields, or a keyword such as `@daily`.
 
 use trireme_machinery::cron::Schedule;
 use trireme_machinery::field::{self, ErrorList};
 
 use crate::check::Node;
 
-/// The schedule of a spec. Only one that `had_zone` in it before may name a time zone.
+/// Validates a spec's schedule. It may name a time zone only if the old one did (`had_zone`).
 pub(super) fn validate(spec: &Node<'_>, had_zone: bool, errors: &mut ErrorList) {
     let text = spec.str("schedule");
     if let Err(why) = Schedule::parse(text) {
@@ -20,7 +20,7 @@ pub(super) fn validate(spec: &Node<'_>, had_zone: bool, errors: &mut ErrorList) 
     }
 }
 
-/// The name of a time zone.
+/// Validates a time zone name.
 pub(super) fn time_zone(zone: &Node<'_>, errors: &mut ErrorList) {
     let name = zone.text();
     if name.is_empty() {

@@ -17,7 +17,7 @@ const FAILURE_TARGET: &str = "FailureTarget";
 const CRITERIA_MET: &str = "SuccessCriteriaMet";
 const UNCOUNTED: &str = "uncountedTerminatedPods";
 
-/// Of an update of the status.
+/// Validates a status update.
 pub(super) fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
     let update =
         Update { new, old, spec: Node::of(new, "spec"), is: Node::of(new, "status"), was: Node::of(old, "status") };
@@ -75,7 +75,7 @@ impl Update<'_> {
         if (self.changes("ready") || self.changes("active")) && is.has("ready") && is.int("ready") > is.int("active") {
             is.invalid("ready", "cannot set more ready pods than active", errors);
         }
-        // An elastic Job that shrinks forgets the indexes that it no longer has.
+        // An elastic Job that shrinks drops the indexes that it no longer has.
         let is_elastic = self.is_indexed() && spec.opt_int("completions") == spec.opt_int("parallelism");
         for (key, may_decrease) in [("failed", false), ("succeeded", is_elastic)] {
             if !may_decrease && is.int(key) < was.int(key) {
@@ -88,7 +88,7 @@ impl Update<'_> {
         }
     }
 
-    /// A Job announces its end before it reaches it, has one end, and stays there.
+    /// A terminal condition must be preceded by its interim condition. A Job has only one, and it cannot be removed.
     fn conditions(&self, errors: &mut ErrorList) {
         let mut refuse =
             |why: &str| errors.push(field::invalid(&self.is.path.child("conditions"), "", why).without_value());
@@ -152,7 +152,7 @@ impl Update<'_> {
         }
     }
 
-    /// A finished Job has begun, and all its Pods have ended and are counted.
+    /// A finished Job must have started, and all its Pods must have terminated and been counted.
     fn finished(&self, errors: &mut ErrorList) {
         let Self { spec, is, .. } = self;
         if !self.holds(COMPLETE) && !self.holds(FAILED) {

@@ -8,7 +8,7 @@ use crate::cells;
 use crate::check::{Node, immutable, immutable_whole};
 use crate::strategy::reset;
 
-/// By upstream's `ValidateJobSpecUpdate`.
+/// Follows upstream's `ValidateJobSpecUpdate`.
 pub(super) fn validate(job: &Value, before: &Value, errors: &mut ErrorList) {
     let (new, old) = (&Node::of(job, "spec"), &Node::of(before, "spec"));
     completions(new, old, errors);
@@ -23,7 +23,7 @@ pub(super) fn validate(job: &Value, before: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// An elastic indexed Job changes completions and parallelism alike.
+/// An elastic indexed Job must change completions and parallelism together.
 fn completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
     let (is, was) = (new.opt_int("completions"), old.opt_int("completions"));
     if is == was {
@@ -41,13 +41,13 @@ fn completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Whether a Job is suspended and no Pod of it runs.
+/// Whether a Job is suspended and has no running Pods.
 fn is_at_rest(job: &Value) -> bool {
     let has_stopped = job["status"]["startTime"].is_null() || conditions::holds(job, "Suspended");
     job["spec"]["suspend"] == true && has_stopped && cells::int(job, "status.active") == 0
 }
 
-/// A queue of Jobs decides where their Pods run, with which resources and which metadata; nothing else may change.
+/// A job queue may change the Pods' scheduling, resources and metadata, but nothing else.
 fn queued_template(new: &Node<'_>, old: &Value, errors: &mut ErrorList) {
     let mut allowed = old.clone();
     for key in ["nodeSelector", "tolerations", "schedulingGates"] {

@@ -14,7 +14,7 @@ const MAX_EXIT_CODES: usize = 255;
 const MAX_MANAGED_BY: usize = 63;
 const ACTIONS: [&str; 4] = ["Count", "FailIndex", "FailJob", "Ignore"];
 
-/// Without its selector.
+/// Validates a spec, except for its selector.
 pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
     for key in [
         "parallelism",

@@ -1,4 +1,4 @@
-//! Warnings about a Job or in a CronJob (upstream's `WarningsForJobSpec`).
+//! Warnings about a Job or a CronJob's template (upstream's `WarningsForJobSpec`).
 
 use serde_json::Value;
 use trireme_machinery::meta;
@@ -9,7 +9,7 @@ use crate::core::pod_warnings;
 const HUGE: &str = "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \
                     Kubernetes might not be able to track completedIndexes when a big number of indexes fail";
 
-/// Of an object that is new or of a new generation, and of the `spec` of a Job in it.
+/// Warnings for the Job `spec` in an object that is new or has a new generation.
 pub(super) fn of(object: &Value, old: Option<&Value>, spec: &Node<'_>) -> Vec<String> {
     if old.is_some_and(|old| meta::generation(old) == meta::generation(object)) {
         return Vec::new();

@@ -15,7 +15,7 @@ use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, field, words};
 use crate::{cells, signers};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "CertificateSigningRequest", "certificatesigningrequests")
         .cluster()
@@ -63,12 +63,12 @@ impl Hooks for CertificateSigningRequest {
     }
 
     fn validate_update(&self, _: &Value, _: &Value, _: &Context<'_>) -> ErrorList {
-        // Both spec and status are the old ones.
+        // Both spec and status have been reset to the old ones.
         ErrorList::new()
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     AGE,
@@ -85,7 +85,7 @@ static TABLE: &[TableColumn] = &[
     }),
 ];
 
-/// What the columns say is what the fields meant in v1beta1.
+/// The column descriptions are those of the v1beta1 fields.
 const SIGNER: &str = "Requested signer for the request. It is a qualified name in the form: `scope-hostname.io/name`. If \
                       empty, it will be defaulted:\n 1. If it's a kubelet client certificate, it is assigned\n    \
                       \"kubernetes.io/kube-apiserver-client-kubelet\".\n 2. If it's a kubelet serving certificate, it is \
@@ -169,7 +169,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// A request is PKCS#10 in PEM, signed with the key that it names.
+/// A request must be PEM-encoded PKCS#10, signed with its own key.
 fn verify(request: &Node<'_>) -> Result<(), &'static str> {
     let block = pem_blocks(request).into_iter().next().filter(|block| block.label == "CERTIFICATE REQUEST");
     let block = block.ok_or("PEM block type must be CERTIFICATE REQUEST")?;
@@ -177,7 +177,7 @@ fn verify(request: &Node<'_>) -> Result<(), &'static str> {
         return Err("x509: malformed certificate request");
     };
     match (request.verify_signature(), request.certification_request_info.subject_pki.parsed()) {
-        // Our cryptography knows neither P-521 nor short RSA keys, which Go takes: the signer will find out.
+        // Our crypto library supports neither P-521 nor short RSA keys, which Go accepts. The signer will verify those.
         (Ok(()) | Err(X509Error::SignatureUnsupportedAlgorithm), _) => Ok(()),
         (_, Ok(PublicKey::RSA(key))) if key.modulus.len() < MIN_RSA_BYTES => Ok(()),
         (_, Ok(PublicKey::RSA(_))) => Err("crypto/rsa: verification error"),

@@ -14,7 +14,7 @@ use crate::rules::NameRule;
 use crate::table::{NAME, TableColumn, column, field};
 use crate::{cells, signers};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "ClusterTrustBundle", "clustertrustbundles")
         .cluster()
@@ -44,7 +44,7 @@ impl Hooks for ClusterTrustBundle {
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = names(new);
         let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
-        // What is there already stays readable, whatever a later release thinks of it.
+        // An unchanged bundle is not validated again, in case a later release is stricter.
         if is.str("trustBundle") != was.str("trustBundle") {
             anchors(&is.get("trustBundle"), &mut errors);
         }
@@ -55,7 +55,7 @@ impl Hooks for ClusterTrustBundle {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("SignerName", "string", field("certificates.v1.ClusterTrustBundleSpec", "signerName"), |o, _| {
@@ -64,10 +64,10 @@ static TABLE: &[TableColumn] = &[
 ];
 
 const MAX_BYTES: usize = 1024 * 1024;
-/// Said in place of a bundle, which may be long.
+/// Shown instead of a bundle, which may be long.
 const OMITTED: &str = "<value omitted>";
 
-/// What is wrong with the bundle's name and its signer's.
+/// Validates the bundle's name and signer name.
 fn names(obj: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let signer = Node::of(obj, "spec").get("signerName");
@@ -84,7 +84,7 @@ fn names(obj: &Value) -> ErrorList {
     errors
 }
 
-/// What is wrong with the certificates: each an authority's, none twice, and at least one.
+/// Validates the certificates: at least one, all CAs, and no duplicates.
 fn anchors(bundle: &Node<'_>, errors: &mut ErrorList) {
     if bundle.text().len() > MAX_BYTES {
         errors.push(field::too_long(&bundle.path, MAX_BYTES));
@@ -131,7 +131,7 @@ mod tests {
 
     use super::*;
 
-    /// A certificate, of an authority or not.
+    /// A CA or leaf certificate.
     fn certificate(is_ca: IsCa) -> String {
         let mut params = CertificateParams::default();
         params.is_ca = is_ca;
@@ -144,7 +144,7 @@ mod tests {
         errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
     }
 
-    /// Cases and words are those of `TestValidateClusterTrustBundle` of Kubernetes 1.37.
+    /// The cases and messages are those of `TestValidateClusterTrustBundle` in Kubernetes 1.37.
     #[test]
     fn bundles_hold_anchors_under_their_signers_name() {
         let good = certificate(IsCa::Ca(BasicConstraints::Unconstrained));

@@ -13,12 +13,12 @@ use crate::check::Node;
 
 const ANSWERS: [&str; 3] = ["Issued", "Denied", "Failed"];
 const MAX_CHAIN: usize = 100 * 1024;
-/// By how much the signer's clock may be wrong.
+/// The allowed skew of the signer's clock.
 const SKEW: SignedDuration = SignedDuration::from_mins(5);
-/// How long after its begin and before its end a certificate is renewed.
+/// The minimum distance of the refresh time from the start and end of a certificate's validity.
 const MARGIN: SignedDuration = SignedDuration::from_mins(10);
 
-/// Judges a new status by the old one. What is not the status has been put back already.
+/// Validates a status update. Fields outside the status have already been reset.
 pub(super) fn validate(new: &Value, old: &Value, now: Timestamp, errors: &mut ErrorList) {
     let (is, was) = (Node::of(new, "status"), Node::of(old, "status"));
     conditions(&is, errors);
@@ -48,7 +48,7 @@ pub(super) fn validate(new: &Value, old: &Value, now: Timestamp, errors: &mut Er
     }
 }
 
-/// The signer's answer; there is one at most.
+/// The signer's terminal condition, of which there is at most one.
 fn answer<'a>(status: &Node<'a>) -> Option<&'a str> {
     let all = status.list("conditions").into_iter();
     all.filter(|one| one.str("status") == "True").map(|one| one.str("type")).find(|ty| ANSWERS.contains(ty))
@@ -67,12 +67,12 @@ fn conditions(status: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// A time as Go tells it.
+/// A time as Go prints it.
 fn told(at: Timestamp) -> String {
     format!("{} +0000 UTC", at.strftime("%Y-%m-%d %H:%M:%S"))
 }
 
-/// What is wrong with a certificate chain and what is said of it.
+/// Validates a certificate chain and the status fields that describe it.
 fn issued(status: &Node<'_>, spec: &Node<'_>, now: Timestamp) -> Option<Error> {
     let chain = status.get("certificateChain");
     let of_chain = |why: &str| field::invalid(&chain.path, chain.text(), why);
@@ -118,7 +118,7 @@ fn issued(status: &Node<'_>, spec: &Node<'_>, now: Timestamp) -> Option<Error> {
     (!blocks.iter().all(parses)).then(|| of_chain("intermediate certificate does not parse as valid X.509"))
 }
 
-/// What is wrong with the times beside a certificate that is good from `begin` to `end`.
+/// Validates the status times for a certificate that is valid from `begin` to `end`.
 fn times(status: &Node<'_>, begin: Timestamp, end: Timestamp, now: Timestamp) -> Option<Error> {
     let at = |key: &str, why: &str| {
         time::parse(status.str(key)).map_err(|_| Some(field::required(&status.path.child(key), why)))

@@ -40,7 +40,7 @@ pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
         spec.invalid("maxExpirationSeconds", format!("must be in the range [{MIN_LIFE}, {max}]"), errors);
     }
     if spec.is_empty("stubPKCS10Request") {
-        // The other pair is of earlier versions.
+        // The other pair of fields belongs to earlier API versions.
         let why = "exactly one of (stubPKCS10Request) or (pkixPublicKey, proofOfPossession) must be set";
         errors.push(field::invalid(&spec.path, "", why).without_value());
         return;
@@ -48,12 +48,12 @@ pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
     errors.extend(request(&spec.get("stubPKCS10Request")));
 }
 
-/// What a request (PKCS#10) is, decoded from base64.
+/// The PKCS#10 request, decoded from base64.
 pub(super) fn decoded(request: &Node<'_>) -> Vec<u8> {
     STANDARD.decode(request.text()).unwrap_or_default()
 }
 
-/// What is wrong with the request that shows the key. What else it asks for is the signer's to judge.
+/// Validates the request that carries the key. Its other contents are left to the signer.
 fn request(node: &Node<'_>) -> Option<Error> {
     let der = decoded(node);
     if der.len() > MAX_REQUEST {
@@ -76,7 +76,7 @@ fn request(node: &Node<'_>) -> Option<Error> {
         Key::Unknown => return wrong("unknown public key type; supported types are Ed25519, ECDSA, and RSA"),
     }
     match request.verify_signature() {
-        // The house's cryptography does not know P-521: the signer will find out.
+        // Our crypto library does not support P-521. The signer will verify it.
         Ok(()) | Err(X509Error::SignatureUnsupportedAlgorithm) => None,
         Err(_) => wrong("invalid signature"),
     }
@@ -84,9 +84,9 @@ fn request(node: &Node<'_>) -> Option<Error> {
 
 enum Key {
     Good,
-    /// RSA of another size.
+    /// An RSA key of an unsupported size.
     Size(usize),
-    /// On another curve.
+    /// A key on an unsupported curve.
     Curve(&'static str),
     Unknown,
 }

@@ -11,7 +11,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{NAME, TableColumn, column, field, wide, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "PodCertificateRequest", "podcertificaterequests")
         .status(Strategy::new(validate_status).resets(&["metadata"]))
@@ -44,7 +44,7 @@ impl Hooks for PodCertificateRequest {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("PodName", "string", field("certificates.v1.PodCertificateRequestSpec", "podName"), |o, _| {
@@ -113,7 +113,7 @@ mod tests {
         Context::internal(Timestamp::from_second(NOW).unwrap())
     }
 
-    /// Cases and words are those of `TestValidatePodCertificateRequestCreate` of Kubernetes 1.37.
+    /// The cases and messages are those of `TestValidatePodCertificateRequestCreate` in Kubernetes 1.37.
     #[test]
     fn what_is_asked_for_is_whole() {
         let good = request(&KeyPair::generate().unwrap());
@@ -137,7 +137,7 @@ mod tests {
         assert_eq!(refusal("unverifiedUserAnnotations", json!({"A": "b"})), plain);
     }
 
-    /// A status that issues a certificate for the key, good from a minute ago for so long.
+    /// A status that issues a certificate for the key, valid for `life` from a minute ago.
     fn issued(key: &KeyPair, life: SignedDuration) -> Value {
         let begin = Timestamp::from_second(NOW - 60).unwrap();
         let at = |at: Timestamp| ASN1Time::from_timestamp(at.as_second()).unwrap().to_datetime();
@@ -153,7 +153,7 @@ mod tests {
         })
     }
 
-    /// Cases and words are those of `TestValidatePodCertificateRequestStatusUpdate`.
+    /// The cases and messages are those of `TestValidatePodCertificateRequestStatusUpdate`.
     #[test]
     fn an_answer_fits_the_request_and_is_the_last() {
         let (key, hour) = (KeyPair::generate().unwrap(), SignedDuration::from_hours(1));

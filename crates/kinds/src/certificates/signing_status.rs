@@ -16,12 +16,12 @@ use crate::strategy::Strategy;
 const CONDITIONS: &[&str] = &["status", "conditions"];
 const VERDICTS: [&str; 2] = ["Approved", "Denied"];
 
-/// What an approver may do (upstream's `csrApprovalStrategy`).
+/// The strategy for approvers (upstream's `csrApprovalStrategy`).
 pub(super) fn approval() -> Strategy {
     Strategy::checked(validate_approval).resets(&["spec"]).resets(&["status", "certificate"]).prepared_by(fill_times)
 }
 
-/// What a signer may do (upstream's `csrStatusStrategy`).
+/// The strategy for signers (upstream's `csrStatusStrategy`).
 pub(super) fn status() -> Strategy {
     Strategy::checked(validate_status).never_owns(CONDITIONS).prepared_by(|new, old, ctx| {
         keep_verdict(new, old);
@@ -42,7 +42,7 @@ fn count(request: &Value, ty: &str) -> usize {
     tree::list(request, CONDITIONS).iter().filter(|condition| condition["type"] == ty).count()
 }
 
-/// A changed verdict is put back; one that comes or goes is left for validation to refuse.
+/// A modified approval condition is reset. An added or removed one is left for validation to reject.
 fn keep_verdict(new: &mut Value, old: &Value) {
     for ty in VERDICTS {
         let verdict = conditions_mut(new).find(|condition| condition["type"] == ty);

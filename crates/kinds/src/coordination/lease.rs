@@ -8,7 +8,7 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("coordination.k8s.io", "v1", "Lease", "leases")
         .free_finalizers()
@@ -18,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .check(validate)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Holder", "string", field("coordination.v1.LeaseSpec", "holderIdentity"), |o, _| {

@@ -10,7 +10,7 @@ use crate::check::{IMMUTABLE, Node, alike, immutable};
 use crate::internal::difference;
 use crate::strategy::reset;
 
-/// Names the storage class as it was done before there was a field for it.
+/// The legacy annotation for the storage class, which predates the field.
 pub(super) const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 const ATTRIBUTES_CLASS: &str = "volumeAttributesClassName";
 const RESIZE_STATES: [&str; 5] = [
@@ -21,7 +21,7 @@ const RESIZE_STATES: [&str; 5] = [
     "NodeResizePending",
 ];
 
-/// A claim gets its volume and its class once. When it is bound its size and its class of attributes may change.
+/// A claim's volume and class can be set only once. While it is bound, its size and attributes class may change.
 pub(super) fn spec(new: &Value, old: &Value, errors: &mut ErrorList) {
     let (is, was, status) = (Node::of(new, "spec"), Node::of(old, "spec"), Node::of(old, "status"));
     let (mut after, mut before) = (is.value.clone(), was.value.clone());
@@ -56,11 +56,11 @@ pub(super) fn spec(new: &Value, old: &Value, errors: &mut ErrorList) {
         let diff = difference("core.v1.PersistentVolumeClaimSpec", &before, &after);
         errors.push(field::forbidden(&is.path, format!("{why}\n{diff}")));
     }
-    // Who asked for more than can be had may ask for less, as long as the volume still grows.
+    // A request may be lowered after an excessive expansion, as long as it still exceeds the capacity.
     if size(&request) < size(&old_request) && size(&request) <= size(&status.get("capacity").get("storage")) {
         errors.push(field::forbidden(&request.path, "field can not be less than status.capacity"));
     }
-    // Upstream names it without its parent.
+    // Upstream reports this field without its parent.
     immutable(&Node::root(is.value), &was, "volumeMode", errors);
     let is_cleared = is.is_empty(ATTRIBUTES_CLASS) && is.value[ATTRIBUTES_CLASS] != was.value[ATTRIBUTES_CLASS];
     if is_cleared && status.has("currentVolumeAttributesClassName") {
@@ -70,7 +70,7 @@ pub(super) fn spec(new: &Value, old: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// Of an update of the status.
+/// Validates a status update.
 pub(super) fn status(new: &Value, _: &Value, errors: &mut ErrorList) {
     let status = Node::of(new, "status");
     for (_, amount) in status.entries("capacity") {
@@ -92,14 +92,14 @@ pub(super) fn status(new: &Value, _: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// An amount of storage is not negative.
+/// A storage amount must not be negative.
 pub(super) fn nonnegative(amount: &Node<'_>, errors: &mut ErrorList) {
     if let Some(quantity) = amount.quantity().filter(Quantity::is_negative) {
         errors.push(field::invalid(&amount.path, &quantity.value(), "must be a valid resource quantity"));
     }
 }
 
-/// Of Kubernetes' own resources a claim has `storage` only.
+/// `storage` is the only native resource that a claim may name.
 fn resource_name(resource: &str, at: &Path) -> ErrorList {
     let wrong = names::is_qualified_name(resource);
     if wrong.is_empty() && super::pod_spec::is_native_resource(resource) && resource != "storage" {

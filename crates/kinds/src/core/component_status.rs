@@ -6,7 +6,7 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::table::{NAME, TableColumn, column, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ComponentStatus", "componentstatuses")
         .cluster()
@@ -17,7 +17,7 @@ pub(crate) fn definition() -> Definition {
         .table(TABLE)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Status", "string", words("Status of the component conditions"), |o, _| health(o, "status")),

@@ -10,7 +10,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ConfigMap", "configmaps").short(&["cm"]).hooks(ConfigMap)
 }
@@ -36,7 +36,7 @@ impl Hooks for ConfigMap {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Data", "string", field("core.v1.ConfigMap", "data"), |o, _| {
@@ -59,6 +59,6 @@ fn validate(map: &Value, errors: &mut ErrorList) {
         }
     }
     size += super::data::keys(&binary, super::data::decoded_length, errors);
-    // Upstream's path of an empty name.
+    // Upstream's path for an empty field name.
     super::data::within_limit(size, &Path::new("[]"), errors);
 }

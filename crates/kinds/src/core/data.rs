@@ -1,4 +1,4 @@
-//! The keys and sizes of what ConfigMaps and Secrets hold.
+//! Validates the keys and sizes of ConfigMap and Secret data.
 
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -7,10 +7,10 @@ use trireme_machinery::path::Path;
 
 use crate::check::{IMMUTABLE, Node};
 
-/// All values together may be this long.
+/// The maximum total size of all values.
 const MAX_BYTES: usize = 1024 * 1024;
 
-/// Checks the keys; answers the length of all values.
+/// Validates the keys and returns the total length of the values.
 pub(super) fn keys(entries: &[(&str, Node<'_>)], length: fn(&str) -> usize, errors: &mut ErrorList) -> usize {
     let mut size = 0;
     for (key, node) in entries {
@@ -20,19 +20,19 @@ pub(super) fn keys(entries: &[(&str, Node<'_>)], length: fn(&str) -> usize, erro
     size
 }
 
-/// How many bytes a base64 text stands for.
+/// The decoded length of a base64 string.
 pub(super) fn decoded_length(text: &str) -> usize {
     text.trim_end_matches('=').len() * 3 / 4
 }
 
-/// All values together are not too long.
+/// The total size must be within the limit.
 pub(super) fn within_limit(size: usize, at: &Path, errors: &mut ErrorList) {
     if size > MAX_BYTES {
         errors.push(field::too_long(at, MAX_BYTES));
     }
 }
 
-/// What was made immutable stays so.
+/// An immutable object must stay immutable and keep its data.
 pub(super) fn immutable(new: &Value, old: &Value, keys: &[&str], errors: &mut ErrorList) {
     if old.get("immutable") != Some(&Value::Bool(true)) {
         return;

@@ -1,4 +1,4 @@
-//! Defaults of the types of the core group that many kinds share: the parts of a Pod, volumes, probes.
+//! Defaults of the core types that many kinds share: the parts of a Pod, volumes and probes.
 
 use std::sync::LazyLock;
 
@@ -9,7 +9,7 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::{Object, absent, empty, ensure, fill_from, items, object, text};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("core.v1.Pod", pod),
     ("core.v1.PodSpec", pod_spec),
@@ -75,7 +75,7 @@ fn requests_from_limits(container: &mut Object) {
 }
 
 fn pod_spec(spec: &mut Object) {
-    // The old name of the field and the new one say the same.
+    // Keep the deprecated field and its replacement in sync.
     let account = match text(spec, "serviceAccountName") {
         "" => text(spec, "serviceAccount"),
         name => name,
@@ -113,14 +113,14 @@ fn container(container: &mut Object) {
     empty(container, "terminationMessagePolicy", "File");
 }
 
-/// An image without a tag or with `latest` is pulled always.
+/// An image without a tag or with `latest` is always pulled.
 fn pull_policy(image: &str) -> &'static str {
-    // Most name another tag or a digest, and then it does not matter whether they are well-formed.
+    // Most images have another tag or a digest, and then it does not matter whether they are well-formed.
     let is_pinned = image.rsplit('/').next().is_some_and(|last| last.contains(':') && !last.contains(":latest"));
     if !is_pinned && tag(image).as_deref() == Some("latest") { "Always" } else { "IfNotPresent" }
 }
 
-/// The tag of an image reference: `latest` if it names neither tag nor digest, nothing if it is no reference.
+/// The tag of an image reference: `latest` if it has neither tag nor digest, and `None` if it is invalid.
 fn tag(image: &str) -> Option<String> {
     static REFERENCE: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let domain = r"(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])";
@@ -131,7 +131,7 @@ fn tag(image: &str) -> Option<String> {
         Regex::new(&format!(r"^{name}(?::(\w[\w.-]{{0,127}}))?(@{digest})?$")).ok()
     });
     let found = REFERENCE.as_ref()?.captures(image)?;
-    // 64 hexadecimal digits alone are an identifier, no name.
+    // 64 hexadecimal digits alone are an image ID, not a name.
     if image.len() == 64 && image.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
     }

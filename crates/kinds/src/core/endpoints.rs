@@ -10,7 +10,7 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Endpoints", "endpoints")
         .short(&["ep"])
@@ -23,7 +23,7 @@ pub(crate) fn definition() -> Definition {
         .warn(warnings)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] =
     &[NAME, column("Endpoints", "string", field("core.v1.Endpoints", "subsets"), |o, _| endpoints(o).into()), AGE];
 
@@ -78,14 +78,14 @@ fn validate(endpoints: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// Subsets that stay as they are are not judged again.
+/// Unchanged subsets are not validated again.
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     if new["subsets"] != old["subsets"] {
         validate(new, errors);
     }
 }
 
-/// Of addresses that are not in canonical form; the controller writes none.
+/// Warns about addresses that are not in canonical form. The controller writes none.
 fn warnings(endpoints: &Value) -> Vec<String> {
     if endpoints["metadata"]["labels"]["endpoints.kubernetes.io/managed-by"] == "endpoint-controller" {
         return Vec::new();

@@ -10,7 +10,7 @@ use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::table::{TableColumn, column, field, wide};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Event", "events")
         .not_collected()
@@ -60,7 +60,7 @@ impl Hooks for Event {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 pub(crate) static TABLE: &[TableColumn] = &[
     column("Last Seen", "string", field("core.v1.Event", "lastTimestamp"), |o, now| last_seen(o, now).into()),
     column("Type", "string", field("core.v1.Event", "type"), |o, _| cells::text(o, "type")),
@@ -105,14 +105,14 @@ pub(crate) fn count(event: &Value, old: &str) -> i64 {
     }
 }
 
-/// What an event is about, as `pod/web`.
+/// The object that an event is about, as `pod/web`.
 pub(crate) fn object(event: &Value, field: &str) -> String {
     let (kind, name) =
         (cells::str(event, &format!("{field}.kind")).to_lowercase(), cells::str(event, &format!("{field}.name")));
     if name.is_empty() { kind } else { format!("{kind}/{name}") }
 }
 
-/// Who reported an event.
+/// The component that reported an event.
 pub(crate) fn source(event: &Value, old: &str) -> String {
     let first = |a: &str, b: &str| {
         let a = cells::str(event, a);

@@ -12,14 +12,14 @@ use crate::check::{IMMUTABLE, Node, immutable, in_order};
 const MAX_FIELD: usize = 128;
 const MAX_MESSAGE: usize = 1024;
 
-/// An event of the core group.
+/// Validates an event of the core group.
 pub(crate) fn legacy(event: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     common(event, "reportingComponent", &mut errors);
     errors
 }
 
-/// A new event of the newer group, in the fields of the core group.
+/// Validates a new event of the newer group, given with the core group's fields.
 pub(crate) fn current(event: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let root = Node::root(event);
@@ -43,7 +43,7 @@ pub(crate) fn current(event: &Value) -> ErrorList {
     errors
 }
 
-/// An update of an event of the newer group: only the series changes.
+/// Validates an update in the newer group, where only the series may change.
 pub(crate) fn current_update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     common(new, "reportingController", &mut errors);
@@ -67,7 +67,7 @@ pub(crate) fn current_update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// The field must be what it was; it is shown as Kubernetes' internal type prints itself.
+/// The field must be unchanged. It is shown as Kubernetes' internal type prints it.
 fn once(is: &Node<'_>, was: &Node<'_>, key: &str, shown: fn(&Node<'_>) -> String, errors: &mut ErrorList) {
     let (is, was) = (is.get(key), was.get(key));
     if is.value != was.value {
@@ -104,7 +104,7 @@ fn series(root: &Node<'_>, errors: &mut ErrorList) {
     series.required_one_given("lastObservedTime", errors);
 }
 
-/// What is asked of every event; of one that tells the time, who reports it. `controller` is what its field is called.
+/// The checks for every event. One with an event time must name its reporter. `controller` is the name of that field.
 fn common(event: &Value, controller: &str, errors: &mut ErrorList) {
     let root = Node::root(event);
     let (about, own) = (root.get("involvedObject"), meta::namespace(event));

@@ -7,7 +7,7 @@ const CERTIFICATE: &str = "CERTIFICATE";
 const KEY: &str = "PRIVATE KEY";
 const SKIPPED: &str = "after skipping PEM blocks of the following types";
 
-/// Checks two PEM files. Nothing is computed: a private key is compared by the public key that it carries, if it has one.
+/// Checks two PEM files. No key is derived: a private key is compared by its embedded public key, if it has one.
 pub(super) fn check(certificates: &[u8], keys: &[u8]) -> Result<(), String> {
     let [certificates, keys] =
         [certificates, keys].map(|file| Vec::from_iter(Pem::iter_from_buffer(file).map_while(Result::ok)));
@@ -18,7 +18,7 @@ pub(super) fn check(certificates: &[u8], keys: &[u8]) -> Result<(), String> {
     let carries = |public: &[u8]| !public.is_empty() && key.windows(public.len()).any(|part| part == public);
     let fits = match leaf.public_key().parsed() {
         Ok(PublicKey::RSA(public)) => carries(public.modulus),
-        // The secret is half as long as the point, which is optional beside it.
+        // The private scalar is half as long as the public point, which is optional in the key.
         Ok(PublicKey::EC(point)) => key.len() < point.data().len() * 3 / 2 || carries(point.data()),
         _ => true,
     };

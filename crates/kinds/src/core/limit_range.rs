@@ -12,7 +12,7 @@ use trireme_machinery::meta;
 use trireme_machinery::names;
 use trireme_machinery::quantity::Quantity;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "LimitRange", "limitranges").short(&["limits"]).create_on_update().hooks(LimitRange)
 }
@@ -72,10 +72,10 @@ fn amount(limit: &Node<'_>, key: &str, resource: &str) -> Option<Quantity> {
     limit.get(key).get(resource).quantity().filter(|_| limit.str("type") != "Pod" || !key.starts_with("default"))
 }
 
-/// The least is not more than the most, and the defaults lie between.
+/// The minimum must not exceed the maximum, and the defaults must lie between them.
 fn order(limit: &Node<'_>, errors: &mut ErrorList) {
     const REQUEST: &str = "defaultRequest";
-    // The lesser and the greater with what they are called, which of them is blamed, and which is shown.
+    // The lower and higher amounts with their names, the field to report, and the value to show.
     for ((low, low_name), (high, high_name), blamed, shown) in [
         (("min", "min"), ("max", "max"), "min", "min"),
         (("min", "min"), (REQUEST, "default request"), REQUEST, REQUEST),
@@ -95,7 +95,7 @@ fn order(limit: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// How far a limit may be above its request.
+/// Validates the maximum limit-to-request ratios.
 fn ratios(limit: &Node<'_>, errors: &mut ErrorList) {
     for (resource, node) in limit.entries("maxLimitRequestRatio") {
         let Some(ratio) = node.quantity() else { continue };

@@ -7,7 +7,7 @@ use trireme_machinery::names;
 use crate::check::Node;
 use crate::{cells, ip};
 
-/// By upstream's `ValidateLoadBalancerStatus`.
+/// Follows upstream's `ValidateLoadBalancerStatus`.
 pub(super) fn of_service(new: &Value, old: &Value, errors: &mut ErrorList) {
     let balancer = Node::of(new, "status").get("loadBalancer");
     if new["spec"]["type"] != "LoadBalancer" && !balancer.is_empty("ingress") {
@@ -26,7 +26,7 @@ pub(super) fn of_service(new: &Value, old: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// By upstream's `ValidateIngressLoadBalancerStatus`.
+/// Follows upstream's `ValidateIngressLoadBalancerStatus`.
 pub(crate) fn of_ingress(new: &Value, old: &Value, errors: &mut ErrorList) {
     for point in Node::of(new, "status").get("loadBalancer").list("ingress") {
         address(&point, old, errors);
@@ -34,7 +34,7 @@ pub(crate) fn of_ingress(new: &Value, old: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// An address that the old object has is not judged again.
+/// An address that the old object already has is not validated again.
 fn address(point: &Node<'_>, old: &Value, errors: &mut ErrorList) {
     let address = point.str("ip");
     if !address.is_empty() && cells::list(old, "status.loadBalancer.ingress").iter().all(|had| had["ip"] != address) {
@@ -51,7 +51,7 @@ fn hostname(point: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Of addresses that are not in canonical form.
+/// Warns about addresses that are not in canonical form.
 pub(crate) fn warnings(object: &Value) -> Vec<String> {
     let points = Node::of(object, "status").get("loadBalancer").list("ingress");
     points.into_iter().filter_map(|point| ip::address_warning(&Node { value: &point.value["ip"], ..point })).collect()

@@ -14,7 +14,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 use trireme_machinery::{meta, names};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Namespace", "namespaces")
         .terminates()
@@ -75,7 +75,7 @@ impl Hooks for Namespace {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Status", "string", words("The status of the namespace"), |o, _| cells::text(o, "status.phase")),
@@ -88,7 +88,7 @@ fn validate_finalize(new: &Value, _: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// The phase says whether it is being deleted, and nothing else.
+/// The phase must reflect exactly whether the namespace is being deleted.
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
     let (wanted, when) = if meta::is_deleting(new) { ("Terminating", "not empty") } else { ("Active", "empty") };
     let phase = cells::str(new, "status.phase");

@@ -18,7 +18,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Node", "nodes")
         .cluster()
@@ -35,7 +35,7 @@ struct NodeRules;
 
 impl Hooks for NodeRules {
     fn default(&self, node: &mut Value) {
-        // The one range and the list of them say the same; if not, the one is right.
+        // Keep the single CIDR and the list in sync. If they disagree, the single field wins.
         let Some(spec) = node["spec"].as_object_mut() else { return };
         let first = |spec: &Map<String, Value>| spec.get("podCIDRs").and_then(|l| l.get(0)).cloned();
         match spec.get("podCIDR").filter(|one| *one != "").cloned() {
@@ -102,7 +102,7 @@ impl Hooks for NodeRules {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Status", "string", words("The status of the node"), |o, _| status(o).into()),
@@ -183,10 +183,10 @@ fn validate(node: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// Of the taints of a node.
+/// Validates a node's taints.
 fn taints(spec: &Node<'_>, errors: &mut ErrorList) {
     let mut seen = Vec::new();
-    // Kubernetes looks for them in the metadata, by its messages.
+    // Kubernetes reports taint errors under the metadata path.
     let taints = Node { value: spec.get("taints").value, path: Path::new("metadata").child("taints") };
     for taint in taints.items() {
         taint.named("key", names::is_qualified_name, errors);

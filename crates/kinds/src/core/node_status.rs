@@ -12,14 +12,14 @@ use crate::{internal, strategy};
 
 const MAX_FEATURE: usize = 253;
 
-/// Dynamic configuration of kubelets is gone: no Node begins to tell of it.
+/// Dynamic kubelet configuration was removed, so a Node may not start reporting it.
 pub(super) fn prepare(new: &mut Value, old: &Value, _: &Context<'_>) {
     if old["status"]["config"].is_null() {
         strategy::reset(new, old, &["status", "config"]);
     }
 }
 
-/// Of any status, that of a new Node too.
+/// Validates any status, including that of a new Node.
 pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
     let status = Node::of(node, "status");
     for key in ["capacity", "allocatable"] {
@@ -40,7 +40,7 @@ pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// Of an update of the status.
+/// Validates a status update.
 pub(super) fn validate_update(new: &Value, _: &Value, errors: &mut ErrorList) {
     validate(new, errors);
     let mut seen = HashSet::new();

@@ -15,7 +15,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolume", "persistentvolumes")
         .returns_deleted()
@@ -47,7 +47,7 @@ impl Hooks for PersistentVolume {
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
         let mut new = new.clone();
-        // The one part of a source that may come later.
+        // The only part of a source that may be added later.
         let secret = ["spec", "csi", "controllerExpandSecretRef"];
         if tree::get(old, &secret).is_none() {
             tree::remove(&mut new, &secret);
@@ -64,7 +64,7 @@ impl Hooks for PersistentVolume {
                 format!("spec.persistentvolumesource is immutable after creation\n{diff}"),
             ));
         }
-        // Upstream names these two without their parent.
+        // Upstream reports these two fields without their parent.
         immutable(&Node::root(new.value), &old, "volumeMode", &mut errors);
         let affinity = Node::of(new.value, "nodeAffinity");
         if old.has("nodeAffinity") && !is_same_affinity(affinity.value, &old.value["nodeAffinity"]) {
@@ -84,7 +84,7 @@ impl Hooks for PersistentVolume {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Capacity", "string", field("core.v1.PersistentVolumeSpec", "capacity"), |o, _| {
@@ -128,7 +128,7 @@ fn storage_class(volume: &Value) -> String {
     old.unwrap_or_else(|| cells::str(volume, "spec.storageClassName")).to_owned()
 }
 
-/// What the spec of a volume holds besides its source.
+/// The fields of a volume's spec that are not sources.
 const NOT_SOURCES: [&str; 9] = [
     "accessModes",
     "capacity",
@@ -192,7 +192,7 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// Notes when the phase changed, unless the writer does.
+/// Sets the phase transition time, unless the client does.
 fn prepare_status(new: &mut Value, old: &Value, ctx: &Context<'_>) {
     let key = "lastPhaseTransitionTime";
     let (had, has) = (old["status"].get(key), new["status"].get(key));
@@ -205,7 +205,7 @@ fn prepare_status(new: &mut Value, old: &Value, ctx: &Context<'_>) {
     }
 }
 
-/// Labels of Nodes, and those that took their place.
+/// Deprecated Node labels and their replacements.
 const SUCCESSORS: [(&str, &str); 5] = [
     ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"),
     ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
@@ -214,7 +214,7 @@ const SUCCESSORS: [(&str, &str); 5] = [
     ("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type"),
 ];
 
-/// Whether nothing changed but labels to their successors.
+/// Whether the only changes replace deprecated labels with their successors.
 fn is_same_affinity(new: &Value, old: &Value) -> bool {
     match (new, old) {
         (Value::Object(is), Value::Object(was)) => {

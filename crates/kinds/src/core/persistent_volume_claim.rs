@@ -12,7 +12,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolumeClaim", "persistentvolumeclaims")
         .returns_deleted()
@@ -30,7 +30,7 @@ impl Hooks for PersistentVolumeClaim {
     }
 
     fn prepare_create(&self, claim: &mut Value, _: &Context<'_>) {
-        // An empty status is defaulted when it is read again.
+        // An empty status is defaulted when it is read back.
         claim["status"] = json!({"phase": "Pending"});
         known_sources(claim, None);
         data_sources(claim);
@@ -58,8 +58,8 @@ impl Hooks for PersistentVolumeClaim {
     }
 }
 
-/// Drops of a claim that had no source one that cannot be meant: another namespace's, or, by the older of the two
-/// fields, one that is neither a claim nor a snapshot.
+/// Drops an unsupported data source from a claim that had none: one in another namespace or, in the older field, one
+/// that is neither a claim nor a snapshot.
 fn known_sources(claim: &mut Value, old: Option<&Value>) {
     let had = |key: &str| old.is_some_and(|old| !old["spec"][key].is_null());
     let Some(spec) = claim["spec"].as_object_mut() else { return };
@@ -79,7 +79,7 @@ fn known_sources(claim: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Status", "string", field("core.v1.PersistentVolumeClaimStatus", "phase"), |o, _| {
@@ -115,7 +115,7 @@ fn storage_class(claim: &Value) -> String {
     old.unwrap_or_else(|| cells::str(claim, "spec.storageClassName")).to_owned()
 }
 
-/// `dataSource` and `dataSourceRef` say the same where both can.
+/// Keeps `dataSource` and `dataSourceRef` in sync where both can express the source.
 fn data_sources(claim: &mut Value) {
     let Some(spec) = claim["spec"].as_object_mut() else { return };
     match (spec.get("dataSource").cloned(), spec.get("dataSourceRef").cloned()) {

@@ -13,12 +13,12 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::{Strategy, reset};
 use crate::table::TableColumn;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     let ephemeral = Strategy::new(|new, old, _| pod_update::ephemeral_containers(new, old))
         .prepared_by(pod_update::prepare_ephemeral_containers);
     let resize = Strategy::new(|new, old, _| pod_update::resize(new, old)).prepared_by(pod_update::prepare_resize);
-    // Old kubelets corrupt owner references, and nobody takes a deletion back through the status.
+    // Old kubelets corrupt owner references, and a status update must not undo a deletion.
     let status = Strategy::new(|new, old, _| pod_update::status(new, old))
         .resets(&["metadata", "ownerReferences"])
         .resets(&["metadata", "deletionTimestamp"])
@@ -51,7 +51,7 @@ impl Hooks for Pod {
     }
 
     fn default(&self, pod: &mut Value) {
-        // The one address and the list of them say the same; if not, the one is right.
+        // Keep the single IP and the list in sync. If they disagree, the single field wins.
         let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) else { return };
         let first = status.get("podIPs").and_then(|l| l.get(0)).map(|ip| ip["ip"].clone());
         match status.get("podIP").filter(|one| *one != "").cloned() {
@@ -104,14 +104,14 @@ impl Hooks for Pod {
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        // Older clients drop what they don't know.
+        // Older clients drop unknown fields.
         if new["spec"]["resources"].is_null() {
             reset(new, old, &["spec", "resources"]);
         }
     }
 
     fn warnings(&self, pod: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        // People change Pods through what made them.
+        // Users change Pods through their workloads, so updates get no warnings.
         if old.is_some() {
             return Vec::new();
         }
@@ -138,7 +138,7 @@ impl Hooks for Pod {
     }
 }
 
-/// Keeps what older kubelets leave out of a status.
+/// Preserves the status fields that older kubelets omit.
 fn prepare_status(new: &mut Value, old: &Value, _: &Context<'_>) {
     observed_generations(new, old);
     for key in
@@ -153,7 +153,7 @@ fn prepare_status(new: &mut Value, old: &Value, _: &Context<'_>) {
     }
 }
 
-/// Keeps the generations that a status says it has observed, if the new one says nothing about that.
+/// Preserves the observed generations if the new status omits them.
 fn observed_generations(new: &mut Value, old: &Value) {
     let keep = |new: &mut Value, old: Option<&Value>| {
         if cells::int(new, "observedGeneration") == 0

@@ -20,7 +20,7 @@ fn items_mut<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut [Value] {
     tree::get_mut(value, path).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
 }
 
-/// `matchLabelKeys` and `mismatchLabelKeys` become part of the selectors beside them: schedulers read only those.
+/// Merges `matchLabelKeys` and `mismatchLabelKeys` into their selectors, because schedulers read only the selectors.
 fn label_keys(spec: &mut Value, labels: &Value) {
     let merge = |term: &mut Value| {
         for (keys, operator) in [("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")] {
@@ -43,7 +43,7 @@ fn label_keys(spec: &mut Value, labels: &Value) {
     items_mut(spec, &["topologySpreadConstraints"]).iter_mut().for_each(merge);
 }
 
-/// A container without a profile gets that of its annotation, unless it is the Pod's anyway.
+/// A container without a profile gets the one from its annotation, unless that equals the Pod's.
 fn app_armor(spec: &mut Value, annotations: &Value) {
     if annotations.is_null() || spec["os"]["name"] == "windows" {
         return;
@@ -59,7 +59,7 @@ fn app_armor(spec: &mut Value, annotations: &Value) {
     }
 }
 
-/// The field that says what an annotation says, if that is a valid profile.
+/// The field value equivalent to an annotation, if that is a valid profile.
 pub(super) fn app_armor_profile(annotation: &str) -> Option<Value> {
     match annotation {
         "unconfined" => Some(json!({"type": "Unconfined"})),
@@ -72,13 +72,13 @@ pub(super) fn app_armor_profile(annotation: &str) -> Option<Value> {
     }
 }
 
-/// A Pod that names some of its resources as a whole gets the others from its containers (`DefaultPodLevelResources`).
+/// A Pod that sets some pod-level resources gets the rest from its containers (`DefaultPodLevelResources`).
 pub(super) fn pod_level_resources(spec: &mut Value) {
     let [mut requests, mut limits] = ["requests", "limits"].map(|which| resources::read(&spec["resources"][which]));
     if requests.is_empty() && limits.is_empty() {
         return;
     }
-    // Where the Pod names no amount, these are the sums of its containers.
+    // The sums over the containers, for resources that the Pod does not set.
     let [requested, limited] = ["requests", "limits"].map(|which| resources::of_pod(spec, which));
     let is_compute = |name: &str| matches!(name, "cpu" | "memory");
     let is_supported = |name: &str| is_compute(name) || is_huge_page(name);

@@ -1,4 +1,4 @@
-//! What `kubectl get pods` shows.
+//! The table for `kubectl get pods`.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -7,7 +7,7 @@ use trireme_machinery::{conditions, meta};
 use crate::cells;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
 
-/// Its columns.
+/// The table's columns.
 pub(super) static TABLE: &[TableColumn] = &[
     NAME,
     column("Ready", "string", words("The aggregate readiness state of this pod for accepting traffic."), |o, now| {
@@ -44,22 +44,22 @@ fn readiness_gates(pod: &Value) -> String {
     format!("{passed}/{}", gates.len())
 }
 
-/// What the containers of a Pod come to, in three cells.
+/// The three cells that summarize a Pod's containers.
 struct Summary {
     ready: String,
     reason: String,
     restarts: String,
 }
 
-/// What is known of a Pod's containers so far.
+/// The running totals over a Pod's containers.
 struct Tally {
-    /// The last thing that says how the Pod is.
+    /// The latest reason found for the Pod's status.
     reason: String,
     ready: usize,
     restarts: Restarts,
 }
 
-/// How often containers were restarted, and when last.
+/// The restart count and the time of the last restart.
 #[derive(Default)]
 struct Restarts {
     count: i64,
@@ -101,7 +101,7 @@ fn summary(pod: &Value, now: Timestamp) -> Summary {
     Summary { ready: format!("{ready}/{total}"), reason, restarts }
 }
 
-/// Why a container ended.
+/// Why a container terminated.
 fn end_of(ended: &Value) -> String {
     match (cells::str(ended, "reason"), cells::int(ended, "signal")) {
         ("", 0) => format!("ExitCode:{}", cells::int(ended, "exitCode")),
@@ -113,8 +113,8 @@ fn end_of(ended: &Value) -> String {
 // === impl Tally ===
 
 impl Tally {
-    /// Counts the init containers up to the first that the others wait for. Returns whether there is none such, and the restarts
-    /// of the sidecars.
+    /// Counts the init containers up to the first that blocks the rest. Returns whether none blocks, and the sidecars'
+    /// restarts.
     fn init_containers(&mut self, pod: &Value) -> (bool, Restarts) {
         let inits = cells::list(pod, "spec.initContainers");
         let mut sidecars = Restarts::default();
@@ -145,7 +145,7 @@ impl Tally {
         (true, sidecars)
     }
 
-    /// Counts the containers themselves.
+    /// Counts the regular containers.
     fn containers(&mut self, pod: &Value) {
         let mut running = false;
         let mut error = None;
@@ -164,7 +164,7 @@ impl Tally {
                 self.ready += 1;
             }
         }
-        // A Pod of which some containers completed is what the others are.
+        // If only some containers completed, the others determine the Pod's status.
         if self.reason == "Completed" {
             if running && conditions::holds(pod, "Ready") {
                 self.reason = "Running".to_owned();

@@ -9,7 +9,7 @@ use crate::table::{NAME, TableColumn, column, words};
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PodTemplate", "podtemplates").returns_deleted().generation().hooks(PodTemplate)
 }
@@ -31,7 +31,7 @@ impl Hooks for PodTemplate {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Containers", "string", words("Names of each container in the template."), |o, _| {

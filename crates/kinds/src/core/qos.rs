@@ -17,7 +17,7 @@ pub(crate) fn class(pod: &Value) -> &'static str {
     if first == "Burstable" || classes.any(|class| class != first) { "Burstable" } else { first }
 }
 
-/// The class of what one container, or the Pod as a whole, asks for.
+/// The class for the resources of one container or of the whole Pod.
 fn of_requirements(resources: &Value) -> &'static str {
     let amount = |kind: &str, resource: &str| -> Option<Quantity> {
         let quantity = Quantity::parse(resources[kind][resource].as_str()?).ok()?;

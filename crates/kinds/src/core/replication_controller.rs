@@ -12,7 +12,7 @@ use crate::workload;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ReplicationController", "replicationcontrollers")
         .short(&["rc"])
@@ -50,7 +50,7 @@ impl Hooks for ReplicationController {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Desired", "integer", field("core.v1.ReplicationControllerSpec", "replicas"), |o, _| {

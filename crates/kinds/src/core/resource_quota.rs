@@ -11,7 +11,7 @@ use crate::definition::Definition;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ResourceQuota", "resourcequotas")
         .keeps_account()
@@ -24,7 +24,7 @@ pub(crate) fn definition() -> Definition {
         .warn_on_create(warnings)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column(
@@ -124,7 +124,7 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// Whether a quota of that scope can bound a resource.
+/// Whether a quota with this scope can limit a resource.
 fn applies(scope: &str, resource: &str) -> bool {
     match scope {
         _ if !pod_spec::is_quota_resource(resource) => true,
@@ -134,7 +134,7 @@ fn applies(scope: &str, resource: &str) -> bool {
     }
 }
 
-/// Whether a scope and its opposite are among them.
+/// Whether the scopes include a pair of opposites.
 fn conflict(scopes: &[&str]) -> bool {
     let opposites = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
     opposites.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope)))
@@ -167,7 +167,7 @@ fn validate_amounts(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
     }
 }
 
-/// Of requests that may be more than their limits.
+/// Warns about request quotas that exceed their limit quotas.
 fn warnings(quota: &Value) -> Vec<String> {
     let hard = Node::of(quota, "spec").get("hard");
     let amount = |name: String| Some((hard.get(&name).quantity()?, name));

@@ -12,7 +12,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
 use trireme_machinery::path::Path;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Secret", "secrets").hooks(Secret)
 }
@@ -21,7 +21,7 @@ pub(crate) fn definition() -> Definition {
 struct Secret;
 
 impl Hooks for Secret {
-    /// `stringData` is a way to write `data`, and never stands in an object.
+    /// `stringData` is merged into `data` and is never stored.
     fn default(&self, obj: &mut Value) {
         let Some(Value::Object(texts)) = obj.as_object_mut().and_then(|map| map.remove("stringData")) else { return };
         for (key, text) in texts {
@@ -66,7 +66,7 @@ impl Hooks for Secret {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Type", "string", field("core.v1.Secret", "type"), |o, _| cells::text(o, "type")),
@@ -108,7 +108,7 @@ fn validate(secret: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// A file of credentials must be there and be JSON.
+/// The credentials file must exist and be valid JSON.
 fn json_of(data: &Node<'_>, name: &str, errors: &mut ErrorList) {
     let at = data.path.key(name);
     match data.given(name) {

@@ -13,7 +13,7 @@ use crate::rules::NameRule;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Service", "services")
         .returns_deleted()
@@ -49,7 +49,7 @@ impl Hooks for Service {
     }
 
     fn settle_stored(&self, service: &mut Value) {
-        // What an ExternalName has no use for is not shown, though it was said.
+        // Fields that an ExternalName Service does not use are hidden, even if they were set.
         if cells::str(service, "spec.type") == "ExternalName"
             && let Some(spec) = service["spec"].as_object_mut()
         {
@@ -70,7 +70,7 @@ impl Hooks for Service {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Type", "string", field("core.v1.ServiceSpec", "type"), |o, _| cells::text(o, "spec.type")),
@@ -116,7 +116,7 @@ fn ports(service: &Value) -> String {
     if ports.is_empty() { "<none>".to_owned() } else { ports.join(",") }
 }
 
-/// What a Service gets that says nothing else.
+/// Applies a Service's defaults.
 pub(crate) fn defaults(service: &mut Object) {
     let Some(spec) = ensure(service, "spec") else { return };
     empty(spec, "sessionAffinity", "None");

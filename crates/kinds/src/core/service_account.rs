@@ -8,7 +8,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{NAME_AND_AGE, TableColumn};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ServiceAccount", "serviceaccounts")
         .returns_deleted()
@@ -42,7 +42,7 @@ impl Hooks for ServiceAccount {
     }
 }
 
-/// Secrets are named, and nothing else is said of them.
+/// Reduces secret references to their names.
 fn only_names(account: &mut Value) {
     for secret in account.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten() {
         *secret = match secret.get("name") {

@@ -16,7 +16,7 @@ const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const MAX_AFFINITY_SECONDS: i64 = 86400;
 
-/// Of a Service that is created or changed.
+/// Validates a new or updated Service.
 pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
     let spec = Node::of(service, "spec");
     topology_mode(&Node::of(service, "metadata").get("annotations"), errors);
@@ -66,7 +66,7 @@ pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
     traffic(&spec, ty, errors);
 }
 
-/// The annotation and its forerunner agree.
+/// The annotation and its deprecated predecessor must agree.
 fn topology_mode(annotations: &Node<'_>, errors: &mut ErrorList) {
     const MODE: &str = "service.kubernetes.io/topology-mode";
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
@@ -228,7 +228,7 @@ fn cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList) {
     }
 }
 
-/// Addresses that no endpoint can have.
+/// Rejects addresses that an endpoint may not have.
 pub(crate) fn endpoint_ip(text: &str, at: &Path, errors: &mut ErrorList) {
     let Some(ip) = ip::parse(text) else {
         errors.push(field::invalid(at, text, "must be a valid IP address"));
@@ -298,7 +298,7 @@ fn traffic(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
     spec.one_of("trafficDistribution", &["PreferClose", "PreferSameZone", "PreferSameNode"], errors);
 }
 
-/// What a change may not do.
+/// Validates an update.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
     let annotated = old["metadata"]["annotations"][SOURCE_RANGES].as_str().unwrap_or_default();
     let had = ["clusterIPs", "externalIPs", "loadBalancerSourceRanges"].map(|key| Node::of(old, "spec").list(key));
@@ -321,7 +321,7 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// The first of two stays what it is; the second may come and go with the policy.
+/// The primary entry is immutable. The secondary may be added or removed along with the policy.
 fn primary(new: &Node<'_>, old: &Node<'_>, list: &str, errors: &mut ErrorList) {
     let (is, was) = (new.list(list), old.list(list));
     let (Some(first), Some(had)) = (is.first(), was.first()) else { return };

@@ -1,4 +1,4 @@
-//! Warnings about a PersistentVolume or in a claim of one.
+//! Warnings about PersistentVolumes and their claims.
 
 use serde_json::Value;
 use trireme_machinery::meta;
@@ -7,7 +7,7 @@ use super::claim_update::CLASS_ANNOTATION;
 use super::pod_warnings;
 use crate::check::Node;
 
-/// A source, what upstream calls it, since when it is deprecated and since when it does nothing.
+/// A source, its upstream name, the version that deprecated it, and the version that made it non-functional.
 const REMOVED: [(&str, &str, &str, &str); 6] = [
     ("cephfs", "cephfs", "1.28", "1.31"),
     ("photonPersistentDisk", "photonPersistentDisk", "1.11", "1.16"),
@@ -17,7 +17,7 @@ const REMOVED: [(&str, &str, &str, &str); 6] = [
     ("rbd", "rbd", "1.28", "1.31"),
 ];
 
-/// By upstream's `GetWarningsForPersistentVolume`.
+/// Follows upstream's `GetWarningsForPersistentVolume`.
 pub(super) fn of_volume(volume: &Value) -> Vec<String> {
     let spec = Node::of(volume, "spec");
     let mut warnings = Vec::from_iter(annotation(volume, CLASS_ANNOTATION, "1.8", "storageClassName"));
@@ -35,13 +35,13 @@ pub(super) fn of_volume(volume: &Value) -> Vec<String> {
     warnings
 }
 
-/// By upstream's `GetWarningsForPersistentVolumeClaim`.
+/// Follows upstream's `GetWarningsForPersistentVolumeClaim`.
 pub(super) fn of_claim(claim: &Value) -> Vec<String> {
     let class = annotation(claim, CLASS_ANNOTATION, "1.8", "storageClassName");
     class.into_iter().chain(of_claim_spec(&Node::of(claim, "spec"))).collect()
 }
 
-/// Of the spec of a claim, or of a template of claims.
+/// Warnings for the spec of a claim or claim template.
 pub(crate) fn of_claim_spec(spec: &Node<'_>) -> Vec<String> {
     let warning = |key: &str| {
         let amounts = spec.get("resources").get(key);
@@ -51,7 +51,7 @@ pub(crate) fn of_claim_spec(spec: &Node<'_>) -> Vec<String> {
     ["requests", "limits"].into_iter().filter_map(warning).collect()
 }
 
-/// Of an annotation whose place a field has taken.
+/// A warning for an annotation that a field has replaced.
 fn annotation(object: &Value, key: &str, since: &str, field: &str) -> Option<String> {
     meta::annotation(object, key)?;
     Some(format!("metadata.annotations[{key}]: deprecated since v{since}; use {field:?} attribute instead"))

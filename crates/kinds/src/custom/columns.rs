@@ -1,4 +1,4 @@
-//! The columns that a definition wants printed.
+//! A definition's printer columns.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -11,7 +11,7 @@ use crate::table::{Column, NAME};
 
 const CREATED: &str = ".metadata.creationTimestamp";
 
-/// A column, and where its cells come from.
+/// A column and the path of its cells.
 #[derive(Debug)]
 pub(super) struct Printed {
     pub(super) column: Column,
@@ -21,7 +21,8 @@ pub(super) struct Printed {
 // === impl Printed ===
 
 impl Printed {
-    /// Those of a version: its name, and what it says, or its age. As upstream's, they end before a path that does not parse.
+    /// A version's columns: the name, then its printer columns or else the age. As upstream, the list ends before a
+    /// path that does not parse.
     pub(super) fn of(version: &Node<'_>) -> Vec<Self> {
         let given = version.list("additionalPrinterColumns");
         let mut columns = vec![(NAME.published(), ".metadata.name")];
@@ -32,7 +33,7 @@ impl Printed {
         columns.into_iter().map_while(|(column, path)| Some(Self { column, path: JsonPath::parse(path)? })).collect()
     }
 
-    /// What stands in its cell; null where there is nothing of its type.
+    /// The column's cell; null if there is no value of its type.
     pub(super) fn cell(&self, object: &Value, now: Timestamp) -> Value {
         let Some(value) = self.path.first(object) else { return Value::Null };
         match self.column.ty.as_str() {

@@ -5,19 +5,19 @@ use trireme_machinery::meta;
 
 use crate::check::Node;
 
-/// The webhook that a definition names. It is called by whoever reads and writes; nothing here does.
+/// A definition's conversion webhook. This crate does not call it; the code that reads and writes objects does.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Conversion {
     /// The name of the definition.
     pub definition: String,
-    /// Where the webhook is, as `clientConfig` says it.
+    /// The webhook's `clientConfig`.
     pub client_config: Value,
-    /// The versions of ConversionReview that it understands, the best first.
+    /// The ConversionReview versions that it supports, in order of preference.
     pub review_versions: Vec<String>,
 }
 
 impl Conversion {
-    /// The webhook of a definition; None where its versions differ in nothing but their names.
+    /// A definition's webhook; `None` if its versions differ only in name.
     pub(super) fn of(definition: &Value) -> Option<Self> {
         let spec = Node::of(definition, "spec");
         let conversion = spec.get("conversion");

@@ -8,22 +8,22 @@ use trireme_machinery::schema::{Schema, TypeId};
 
 use crate::apiextensions::{Child, Props};
 
-/// What becomes of a null in a field that may not be null and has no default.
+/// How to handle a null in a field that is not nullable and has no default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Nulls {
-    /// It goes, as in a request's body.
+    /// It is dropped, as in a request body.
     Dropped,
-    /// It stays for validation to find, as in the result of an apply.
+    /// It is kept for validation to report, as in the result of an apply.
     Kept,
 }
 
-/// Decodes an object, and tells of the fields that were dropped.
+/// Decodes an object and reports the pruned fields.
 pub(super) struct Decoder<'a> {
     pub(super) schema: &'a Schema,
     /// The type of `metadata`.
     pub(super) metadata: TypeId,
     pub(super) strictness: Strictness,
-    /// Where it stands, as `.spec.items[0]`.
+    /// The current path, such as `.spec.items[0]`.
     path: String,
     unknown: Vec<String>,
 }
@@ -35,7 +35,7 @@ impl<'a> Decoder<'a> {
         Self { schema, metadata, strictness, path: String::new(), unknown: Vec::new() }
     }
 
-    /// Decodes a whole object. The second part names what was dropped, as `unknown field "spec.foo"`.
+    /// Decodes a whole object. Also returns the pruned fields, as `unknown field "spec.foo"`.
     pub(super) fn object(
         mut self,
         props: &Props,
@@ -67,7 +67,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Drops what the schema does not know. Without a schema nothing is known.
+    /// Prunes unknown fields. Without a schema every field is unknown.
     fn prune(&mut self, props: Option<&Props>, value: &mut Value, is_root: bool) {
         let keeps = props.is_some_and(|props| props.preserves());
         self.prune_or_keep(props, value, keeps, is_root);
@@ -108,7 +108,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Brings the objects within an object into the form that all objects have.
+    /// Normalizes the type and metadata of embedded objects.
     fn embedded(&mut self, props: &Props, value: &mut Value) -> Result<(), DecodeError> {
         if props.embedded {
             self.resource(value)?;
@@ -144,7 +144,8 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// A null stays where the schema allows one. Elsewhere it becomes the default, or goes; in a list it stays, and is found wrong.
+/// A null is kept if the schema allows it, and otherwise defaulted or dropped. In a list it is kept and fails
+/// validation.
 fn settle_nulls(props: Option<&Props>, value: &mut Value, nulls: Nulls) {
     let replaced = |props: Option<&Props>, value: &mut Value| match props {
         Some(props) if value.is_null() && !props.nullable => match &props.default {

@@ -10,9 +10,9 @@ use trireme_machinery::path::Path;
 use super::Custom;
 use crate::apiextensions::{Child, Props};
 
-/// The bytes that defaults may add: as many as a request may have.
+/// The bytes that defaults may add, which equals the maximum request size.
 const ROOM: usize = 3 << 20;
-/// What a value counts beside its text.
+/// The overhead counted per value, in addition to its text.
 const VALUE: usize = 8;
 
 impl Custom {
@@ -21,9 +21,10 @@ impl Custom {
         fit(&self.props, object)
     }
 
-    /// What is wrong with an object that did not get its defaults, unless only its metadata differ from `old`.
+    /// The error for an object that was too large to default, unless only its metadata differs from `old`.
     ///
-    /// To be asked before any part of it is dropped or reset: the rest would be judged without defaults, and read with them.
+    /// Call this before dropping or resetting any part of the object. Otherwise the rest would be validated without
+    /// defaults but read with them.
     pub fn check_defaulted(&self, object: &Value, old: Option<&Value>) -> Option<field::Error> {
         fn content(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
             object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata")
@@ -38,7 +39,7 @@ pub(super) fn fit(props: &Props, object: &Value) -> bool {
     room_left(props, object, ROOM).is_some()
 }
 
-/// What is left of `room` when a value has its defaults.
+/// The remaining `room` after a value is defaulted.
 fn room_left(props: &Props, value: &Value, room: usize) -> Option<usize> {
     match value {
         Value::Null if !props.nullable => with_default(props, "", room),
@@ -58,7 +59,7 @@ fn room_left(props: &Props, value: &Value, room: usize) -> Option<usize> {
     }
 }
 
-/// The same of a default that is put under a name. It gets defaults itself.
+/// The same for a default that is inserted under `name`, which is itself defaulted.
 fn with_default(props: &Props, name: &str, room: usize) -> Option<usize> {
     let Some(default) = props.default.as_ref().filter(|default| !default.is_null()) else { return Some(room) };
     room_left(props, default, room.checked_sub(name.len() + size(default))?)

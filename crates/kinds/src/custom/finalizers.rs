@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use trireme_machinery::{go, meta, names};
 
-/// Those of Kubernetes itself, which have no domain.
+/// The standard finalizers, which have no domain.
 const STANDARD: [&str; 3] = ["foregroundDeletion", "kubernetes", "orphan"];
 
-/// What is odd about the finalizers of an object that `old` does not have.
+/// Warnings for the finalizers that `old` does not have.
 pub(super) fn warnings(object: &Value, old: Option<&Value>) -> Vec<String> {
     let known: BTreeSet<&str> = old.into_iter().flat_map(meta::finalizers).collect();
     let new: BTreeSet<&str> = meta::finalizers(object).filter(|name| !known.contains(name)).collect();
@@ -32,7 +32,7 @@ mod tests {
 
     use super::*;
 
-    /// In the words of upstream's `validateKubeFinalizerName`.
+    /// The messages are those of upstream's `validateKubeFinalizerName`.
     #[test]
     fn names_without_a_domain_are_warned_of_once() {
         let object = |finalizers: &[&str]| json!({"metadata": {"finalizers": finalizers}});

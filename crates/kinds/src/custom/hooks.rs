@@ -20,10 +20,11 @@ use crate::table::Column;
 pub(super) struct CustomResource {
     custom: Arc<Custom>,
     columns: Vec<Printed>,
-    /// The paths that field selectors may use, without the dot in front.
+    /// The paths that field selectors may use, without the leading dot.
     selectable: Vec<String>,
     has_status: bool,
-    /// Compiled by the first write: kinds are defined where the watch cache is fed, which must not wait for that.
+    /// Compiled on the first write. Kinds are defined by the task that feeds the watch cache, which must not wait for
+    /// compilation.
     rules: OnceLock<Option<Rules>>,
     scale: Option<ScalePaths>,
 }
@@ -45,7 +46,7 @@ impl CustomResource {
         self.rules.get_or_init(|| Rules::new(&self.custom.props)).as_ref()
     }
 
-    /// What is wrong with an object; what an update leaves as it was is not judged again.
+    /// Validates an object. Values that an update leaves unchanged are not validated again.
     fn check(&self, object: &Value, old: Option<&Value>, ctx: &Context<'_>) -> ErrorList {
         let (props, root) = (&self.custom.props, Path::nil());
         let mut errors = ErrorList::new();
@@ -60,7 +61,7 @@ impl CustomResource {
         errors
     }
 
-    /// The rules of its `status` subresource.
+    /// The strategy of its `status` subresource.
     pub(super) fn status(self: Arc<Self>) -> Strategy {
         Strategy::new(move |new, old, ctx| self.check_status(new, old, ctx))
             .never_owns(&["spec"])
@@ -81,7 +82,7 @@ impl CustomResource {
         errors
     }
 
-    /// What sets and lists with keys have twice; nothing if an update found them so.
+    /// Errors for duplicates in sets and map lists; none if the old object already had duplicates.
     fn twice(&self, object: &Value, old: Option<&Value>) -> ErrorList {
         let find = |object: &Value| {
             let mut errors = ErrorList::new();
@@ -93,7 +94,7 @@ impl CustomResource {
         if is_new { errors } else { ErrorList::new() }
     }
 
-    /// The rules that an object breaks.
+    /// The rules that an object violates.
     fn broken(&self, object: &Value, old: Option<&Value>, errors: &ErrorList, ctx: &Context<'_>) -> ErrorList {
         let props = &self.custom.props;
         self.rules().map(|rules| rules.check(props, object, old, errors, ctx.interrupt)).unwrap_or_default()
@@ -143,7 +144,7 @@ impl Hooks for CustomResource {
     }
 }
 
-/// Only the status, who owns what and the version that was read are the request's.
+/// Takes only the status, managed fields and resource version from the request.
 fn only_status(new: &mut Value, old: &Value, _: &Context<'_>) {
     let asked = std::mem::replace(new, old.clone());
     reset(new, &asked, &["status"]);

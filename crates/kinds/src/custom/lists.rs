@@ -8,7 +8,7 @@ use trireme_machinery::path::Path;
 
 use crate::apiextensions::{Child, Props};
 
-/// What stands more than once, each told at its second place.
+/// Reports duplicates, each at its second occurrence.
 pub(super) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut ErrorList) {
     match value {
         Value::Object(map) => {
@@ -41,7 +41,7 @@ pub(super) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut Err
     }
 }
 
-/// What an item is known by.
+/// The key that identifies an item.
 fn identity(props: &Props, item: &Value) -> Value {
     let known = props.list_map_keys.iter().filter_map(|key| Some((key.clone(), item.get(key.as_str())?.clone())));
     Value::Object(known.collect::<Map<_, _>>())

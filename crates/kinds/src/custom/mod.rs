@@ -34,31 +34,31 @@ pub use conversion::Conversion;
 const VERBS: [&str; 8] = ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
 const UPDATE_VERBS: [&str; 3] = ["get", "patch", "update"];
 
-/// What a definition defines.
+/// The kinds that a definition defines.
 #[derive(Debug, Clone)]
 pub struct Defined {
     /// The kind in each version that is served.
     pub served: Vec<Arc<Kind>>,
-    /// The kind in the version that is stored.
+    /// The kind in the storage version.
     pub stored: Arc<Kind>,
     /// The kind in every version, served or not.
     pub versions: Vec<Arc<Kind>>,
 }
 
-/// What a definition says of the objects of a version.
+/// A definition's settings for the objects of one version.
 #[derive(Debug)]
 pub struct Custom {
     props: Props,
     /// The type of their metadata.
     metadata: TypeId,
-    /// Who converts them; nobody where only the apiVersion differs.
+    /// The conversion webhook; `None` if only the apiVersion differs.
     pub conversion: Option<Conversion>,
     /// Whether the definition is being deleted.
     pub(crate) terminating: bool,
 }
 
-/// What a definition defines; None while its names are not settled, if it can't be understood, or if its objects would lie
-/// among those of a built-in kind. What is built in is never replaced.
+/// The kinds that a definition defines. Returns `None` while its names are not settled, if it cannot be parsed, or if
+/// its objects would share storage with a built-in kind. A built-in kind is never replaced.
 #[must_use]
 pub fn define(definition: &Value) -> Option<Defined> {
     if !is_established(definition) {
@@ -138,7 +138,7 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
     })
 }
 
-/// The warning of a deprecated version: its own, or one that names the newest version to use in its place.
+/// The warning for a deprecated version: its own, or one that names the newest version to use instead.
 fn deprecation(spec: &Node<'_>, version: &Node<'_>) -> String {
     if let Some(warning) = version.given("deprecationWarning") {
         return warning.text().to_owned();
@@ -156,7 +156,7 @@ fn owned(list: &[&str]) -> Vec<String> {
     list.iter().map(|text| (*text).to_owned()).collect()
 }
 
-/// The name under which a type is published: the group's parts turned round (`com.example.v1.Widget`).
+/// A type's published name, with the group's parts reversed (`com.example.v1.Widget`).
 fn type_name(group: &str, version: &str, kind: &str) -> String {
     let group: Vec<&str> = group.rsplit('.').collect();
     format!("{}.{version}.{kind}", group.join("."))
@@ -165,7 +165,7 @@ fn type_name(group: &str, version: &str, kind: &str) -> String {
 // === impl Custom ===
 
 impl Custom {
-    /// Decodes an object; the second part names the fields that were dropped.
+    /// Decodes an object. Also returns the pruned fields.
     pub(crate) fn decode(
         &self,
         schema: &Schema,
@@ -203,7 +203,8 @@ mod tests {
         define(&definition).unwrap().stored
     }
 
-    /// The examples of "Field pruning", "Defaulting" and "Defaulting and Nullable" in the documentation of definitions.
+    /// The examples from "Field pruning", "Defaulting" and "Defaulting and Nullable" in the CustomResourceDefinition
+    /// documentation.
     #[test]
     fn objects_are_pruned_defaulted_and_keep_the_nulls_they_may_have() {
         let kind = widget(json!({"type": "object", "properties": {
@@ -237,13 +238,13 @@ mod tests {
         assert_eq!(object["spec"], serde_json::from_str::<Value>(expected).unwrap());
     }
 
-    /// What is wrong with a `spec` of this schema.
+    /// The validation errors for a `spec` with this schema.
     fn mistakes(schema: Value, spec: Value) -> Vec<String> {
         let context = crate::Context::internal(jiff::Timestamp::UNIX_EPOCH);
         widget(schema).hooks.validate(&json!({"spec": spec}), &context).iter().map(ToString::to_string).collect()
     }
 
-    /// The words are those of kube-openapi's validators, and of upstream's `validateEmbeddedResource`.
+    /// The messages are those of kube-openapi's validators and of upstream's `validateEmbeddedResource`.
     #[test]
     fn values_are_refused_as_upstream_refuses_them() {
         let embedded = json!({"type": "object", "x-kubernetes-embedded-resource": true});
@@ -270,7 +271,7 @@ mod tests {
         }
     }
 
-    /// Upstream's `statusStrategy` judges the lists of the whole object, unless they were wrong before.
+    /// Upstream's `statusStrategy` validates the lists of the whole object, unless they were already invalid.
     #[test]
     fn a_status_has_each_of_its_conditions_once() {
         let item = json!({"type": "object", "required": ["type"], "properties": {"type": {"type": "string"}}});

@@ -9,7 +9,7 @@ use trireme_machinery::path::Path;
 use crate::ScalePaths;
 use crate::check::Node;
 
-/// The paths of a version of a definition, if it has a scale.
+/// The scale paths of a definition's version, if it has a scale subresource.
 pub(super) fn paths(version: &Node<'_>) -> Option<ScalePaths> {
     version.get("subresources").given("scale").map(|scale| ScalePaths {
         spec_replicas: scale.str("specReplicasPath").to_owned(),
@@ -18,12 +18,12 @@ pub(super) fn paths(version: &Node<'_>) -> Option<ScalePaths> {
     })
 }
 
-/// What does not fit into a Scale's `spec`.
+/// Validates the value for a Scale's `spec`.
 pub(super) fn validate_spec(paths: &ScalePaths, object: &Value) -> Option<Error> {
     replicas(object, &paths.spec_replicas)
 }
 
-/// What does not fit into a Scale's `status`.
+/// Validates the values for a Scale's `status`.
 pub(super) fn validate_status(paths: &ScalePaths, object: &Value) -> impl Iterator<Item = Error> {
     let selector = |path: &str| Some(field::invalid(&Path::new(path), "", find(object, path, "string").err()?));
     replicas(object, &paths.status_replicas).into_iter().chain(paths.selector.as_deref().and_then(selector))
@@ -41,7 +41,8 @@ fn replicas(object: &Value, path: &str) -> Option<Error> {
     Some(field::invalid(&Path::new(path), &number, why))
 }
 
-/// The value at a path, if there is one; an error if it is not of the `wanted` type of Go, or if the way leads through no object.
+/// The value at a path, if any. Fails if it does not have the `wanted` Go type, or if the path passes through a
+/// non-object.
 fn find<'a>(object: &'a Value, path: &str, wanted: &str) -> Result<Option<&'a Value>, String> {
     let mistyped = |path: &str, value: &Value, wanted: &str| {
         format!(

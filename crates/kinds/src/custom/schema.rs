@@ -6,20 +6,20 @@ use trireme_machinery::schema::{
 
 use crate::apiextensions::{Additional, Props};
 
-/// The published name of the type of all metadata.
+/// The published name of the metadata type.
 const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
-/// Types with what they are built from.
+/// Builds the types of a schema.
 struct Builder {
     builder: SchemaBuilder,
     metadata: TypeId,
     text: TypeId,
-    /// Any value.
+    /// The type of arbitrary values.
     free: TypeId,
 }
 
-/// The types of an object of this schema: all of them, that of the object, and that of its metadata. `builtin` has the types of
-/// metadata.
+/// Returns all types for an object with this schema, the object's type and its metadata's type. `builtin` provides the
+/// metadata types.
 pub(super) fn types(props: &Props, name: &str, builtin: &Schema) -> (Schema, TypeId, TypeId) {
     let mut builder = SchemaBuilder::default();
     let metadata = match builtin.find(METADATA) {
@@ -50,7 +50,7 @@ impl Builder {
             .into_iter()
             .map(|(name, ty)| field(name, ty, &Props::default()))
             .collect();
-        // Only within an object may there be one without metadata.
+        // Only an embedded object may lack metadata.
         if let Some(metadata) = fields.last_mut().filter(|_| !name.is_empty()) {
             metadata.presence = Presence::Always;
         }

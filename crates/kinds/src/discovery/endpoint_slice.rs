@@ -15,7 +15,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("discovery.k8s.io", "v1", "EndpointSlice", "endpointslices").generation().hooks(EndpointSlice)
 }
@@ -51,7 +51,7 @@ impl Hooks for EndpointSlice {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        // Endpoints that stay as they are are not judged again.
+        // Unchanged endpoints are not validated again.
         if new["endpoints"] == old["endpoints"] {
             errors.retain(|error| !error.field.starts_with("endpoints"));
         }
@@ -66,7 +66,7 @@ impl Hooks for EndpointSlice {
     }
 }
 
-/// Version 1 has a field for the topology of beta versions, which it does not take.
+/// v1 has a field for the beta versions' topology, but ignores writes to it.
 fn drop_topology(slice: &mut Value) {
     for endpoint in slice.get_mut("endpoints").and_then(Value::as_array_mut).into_iter().flatten() {
         if let Some(endpoint) = endpoint.as_object_mut() {
@@ -75,7 +75,7 @@ fn drop_topology(slice: &mut Value) {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("AddressType", "string", field("discovery.v1.EndpointSlice", "addressType"), |o, _| {

@@ -9,7 +9,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::TableColumn;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("events.k8s.io", "v1", "Event", "events")
         .not_collected()
@@ -99,7 +99,7 @@ impl Hooks for Event {
     }
 }
 
-/// What the core group calls a field, and what this one does.
+/// Field names in the core group and in this one.
 const FIELDS: &[(&str, &str)] = &[
     ("involvedObject", "regarding"),
     ("message", "note"),
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::Registry;
 
-    /// Those of upstream's `AddFieldLabelConversionsForEvent`, read from an event as it is stored.
+    /// The fields of upstream's `AddFieldLabelConversionsForEvent`, read from a stored event.
     #[test]
     fn events_are_selected_by_their_own_fields() {
         let stored = json!({

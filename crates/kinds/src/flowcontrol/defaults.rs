@@ -4,7 +4,7 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::{Object, absent, empty};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("flowcontrol.v1.FlowSchemaSpec", |o| empty(o, "matchingPrecedence", 1000)),
     ("flowcontrol.v1.ExemptPriorityLevelConfiguration", |o| shares(o, 0)),

@@ -11,7 +11,7 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("flowcontrol.apiserver.k8s.io", "v1", "FlowSchema", "flowschemas")
         .cluster()
@@ -21,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .check(validate)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("PriorityLevel", "string", field("flowcontrol.v1.PriorityLevelConfigurationReference", "name"), |o, _| {

@@ -9,7 +9,7 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("flowcontrol.apiserver.k8s.io", "v1", "PriorityLevelConfiguration", "prioritylevelconfigurations")
         .cluster()
@@ -19,7 +19,7 @@ pub(crate) fn definition() -> Definition {
         .check(validate)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Type", "string", field("flowcontrol.v1.PriorityLevelConfigurationSpec", "type"), |o, _| {
@@ -64,7 +64,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     if (meta::name(obj) == "exempt") != (ty == "Exempt") {
         spec.invalid("type", "must be 'Exempt' if and only if `name` is 'exempt'", errors);
     }
-    // Which part goes with which type is declared, so the messages are bare.
+    // Upstream validates which part goes with which type declaratively, so the messages have no detail.
     let (limited, exempt) = (spec.given("limited"), spec.given("exempt"));
     if ty != "Limited" && limited.is_some() {
         spec.forbidden("limited", "", errors);

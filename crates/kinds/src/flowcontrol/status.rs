@@ -8,7 +8,7 @@ use trireme_machinery::field::{self, ErrorList};
 use crate::check::Node;
 use crate::strategy::Strategy;
 
-/// Nothing but conditions is written, each of a type of its own.
+/// Only conditions can be written, and their types must be unique.
 pub(super) fn strategy() -> Strategy {
     Strategy::checked(validate).resets(&["metadata"])
 }

@@ -5,7 +5,7 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::{Object, absent, empty, ensure, object};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("networking.v1.NetworkPolicyPort", |o| absent(o, "protocol", "TCP")),
     ("networking.v1.NetworkPolicy", network_policy),

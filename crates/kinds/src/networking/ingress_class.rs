@@ -11,7 +11,7 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::table::{AGE, TableColumn, column, field, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "IngressClass", "ingressclasses")
         .cluster()
@@ -21,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .check_update(validate_update)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME_WITH_DEFAULT,
     column("Controller", "string", words("Controller that is responsible for handling this class"), |o, _| {

@@ -13,7 +13,7 @@ use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "IPAddress", "ipaddresses")
         .cluster()
@@ -48,7 +48,7 @@ impl Hooks for IpAddress {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] =
     &[NAME, column("ParentRef", "string", field("networking.v1.IPAddressSpec", "parentRef"), |o, _| parent(o).into())];
 

@@ -10,7 +10,7 @@ use trireme_machinery::cidr;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "NetworkPolicy", "networkpolicies")
         .short(&["netpol"])
@@ -21,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .warn(|policy| ranges(policy).iter().flat_map(ip::range_warnings).collect())
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Pod-Selector", "string", field("networking.v1.NetworkPolicySpec", "podSelector"), |o, _| {
@@ -54,7 +54,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     ip::tolerate(ranges(old).iter().map(Node::text), errors);
 }
 
-/// All ranges that a policy names.
+/// All CIDRs in a policy.
 fn ranges(policy: &Value) -> Vec<Node<'_>> {
     let mut ranges = Vec::new();
     for (rules, peers) in [("ingress", "from"), ("egress", "to")] {

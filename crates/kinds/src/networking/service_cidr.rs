@@ -10,7 +10,7 @@ use crate::definition::Definition;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "ServiceCIDR", "servicecidrs")
         .cluster()
@@ -20,7 +20,7 @@ pub(crate) fn definition() -> Definition {
         .check_update(validate_update)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("CIDRs", "string", field("networking.v1.ServiceCIDRSpec", "cidrs"), |o, _| {

@@ -15,7 +15,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("node.k8s.io", "v1", "RuntimeClass", "runtimeclasses")
         .cluster()
@@ -27,7 +27,7 @@ pub(crate) fn definition() -> Definition {
         .warn(warnings)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[NAME, column("Handler", "string", words(""), |o, _| cells::text(o, "handler")), AGE];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
@@ -54,7 +54,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     immutable(&Node::root(new), &Node::root(old), "handler", errors);
 }
 
-/// Of labels of Nodes that are on their way out.
+/// Warns about deprecated Node labels.
 fn warnings(class: &Value) -> Vec<String> {
     let labels = Node::of(class, "scheduling").entries("nodeSelector");
     let old = labels.iter().filter_map(|(key, _)| pod_warnings::old_label(key));

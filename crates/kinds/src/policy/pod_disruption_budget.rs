@@ -13,7 +13,7 @@ use crate::rules::NameRule;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("policy", "v1", "PodDisruptionBudget", "poddisruptionbudgets")
         .keeps_account()
@@ -41,7 +41,7 @@ impl Hooks for PodDisruptionBudget {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Min Available", "string", words("The minimum number of pods that must be available."), |o, _| {

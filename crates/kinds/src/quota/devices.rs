@@ -10,26 +10,26 @@ use super::pods::{self, DEVICES};
 use super::{Surroundings, number};
 use crate::cells;
 
-/// Follows the class in a limit of its devices.
+/// The suffix after the class name in a device limit.
 const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
-/// So many devices can be given to a claim at most.
+/// The maximum number of devices allocated to a claim.
 const MOST: usize = 32;
-/// Marks the claim that the scheduler makes for the extended resources of a Pod.
+/// Marks the claim that the scheduler creates for a Pod's extended resources.
 const EXTENDED: &str = "resource.kubernetes.io/extended-resource-claim";
 
-/// Whether a limit may be one of devices: which extended resources are, the device classes say.
+/// Whether a limit may apply to devices. The device classes determine which extended resources do.
 pub(super) fn looks_at(limit: &str) -> bool {
     limit.ends_with(OF_CLASS) || (limit.contains('/') && pods::looks_at(limit))
 }
 
-/// What a claim costs beside being one.
+/// A claim's usage, apart from the object count.
 pub(super) fn cost(claim: &Value, around: &dyn Surroundings) -> Resources {
     let charged = pod_of(claim, around).map(|pod| pods::cost(&pod)).unwrap_or_default();
     let mut cost = Resources::new();
     for (class, count) in devices(claim) {
         let names = [Some(format!("{DEVICES}{class}")), around.extended_resource(class)];
         for limit in names.into_iter().flatten().map(|name| format!("requests.{name}")) {
-            // What the Pod asks for under this name it pays itself.
+            // The Pod's own request for this resource is already charged to the Pod.
             let rest = charged.get(&limit).map_or_else(|| number(count), |paid| number(count).sub(paid));
             if !rest.is_zero() && !rest.is_negative() {
                 cost.insert(limit, rest);
@@ -40,11 +40,11 @@ pub(super) fn cost(claim: &Value, around: &dyn Surroundings) -> Resources {
     cost
 }
 
-/// How many devices of each class the claim may get.
+/// The maximum number of devices of each class that the claim can get.
 fn devices(claim: &Value) -> BTreeMap<&str, usize> {
     let mut devices = BTreeMap::new();
     for request in cells::list(claim, "spec.devices.requests") {
-        // Of alternatives one will be had: the most of each class.
+        // Only one alternative is allocated, so count the maximum per class.
         let mut most: BTreeMap<&str, usize> = BTreeMap::new();
         let exactly = Some(&request["exactly"]).filter(|exactly| exactly.is_object());
         for part in cells::list(request, "firstAvailable").iter().chain(exactly) {
@@ -62,7 +62,7 @@ fn devices(claim: &Value) -> BTreeMap<&str, usize> {
     devices
 }
 
-/// The Pod whose extended resources the claim stands for.
+/// The Pod whose extended resources the claim represents.
 fn pod_of(claim: &Value, around: &dyn Surroundings) -> Option<Value> {
     let owner = meta::controller(claim).filter(|owner| owner.kind == "Pod" && owner.api_version == "v1")?;
     if meta::annotation(claim, EXTENDED) != Some("true") {

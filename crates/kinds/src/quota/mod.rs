@@ -18,10 +18,10 @@ use trireme_machinery::resources::{self, Resources};
 pub use pods::{is_best_effort, is_terminating};
 use scopes::Scope;
 
-/// Resources of the core group that have a limit of their own name.
+/// Core resources that have a limit under their own name.
 const NAMED: [&str; 7] =
     ["configmaps", "persistentvolumeclaims", "pods", "replicationcontrollers", "resourcequotas", "secrets", "services"];
-/// Resources that no quota counts: they are not stored, or never were counted.
+/// Resources that no quota counts, because they are not stored or have never been counted.
 const IGNORED: [&str; 10] = [
     "bindings",
     "componentstatuses",
@@ -35,23 +35,23 @@ const IGNORED: [&str; 10] = [
     "tokenreviews.authentication.k8s.io",
 ];
 
-/// What has to be known beside an object to say what it costs.
+/// The context needed to compute an object's usage.
 pub trait Surroundings {
-    /// What time it is.
+    /// The current time.
     fn now(&self) -> Timestamp;
-    /// The name by which Pods ask for devices of this class as for any extended resource.
+    /// The extended resource name under which Pods request devices of this class.
     fn extended_resource(&self, device_class: &str) -> Option<String>;
-    /// A Pod.
+    /// Looks up a Pod.
     fn pod(&self, namespace: &str, name: &str) -> Option<Value>;
 }
 
-/// What quotas know of one resource.
+/// The quota evaluator for one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Evaluator {
     rules: Rules,
-    /// The limit of how many objects there are: `count/deployments.apps`.
+    /// The object count limit: `count/deployments.apps`.
     count: String,
-    /// Its older name: `secrets`.
+    /// Its legacy name: `secrets`.
     name: Option<&'static str>,
 }
 
@@ -61,7 +61,7 @@ enum Rules {
     Services,
     VolumeClaims,
     DeviceClaims,
-    /// Only their number counts.
+    /// Only the number of objects counts.
     Objects,
 }
 
@@ -81,7 +81,7 @@ pub fn counted(limit: &str) -> Vec<GroupResource> {
 // === impl Evaluator ===
 
 impl Evaluator {
-    /// What is known of a resource; `None` if no quota counts it.
+    /// The evaluator for a resource; `None` if no quota counts it.
     #[must_use]
     pub fn of(resource: &GroupResource) -> Option<Self> {
         let full = resource.to_string();
@@ -113,13 +113,13 @@ impl Evaluator {
             }
     }
 
-    /// Whether every scope of the quota holds for the object.
+    /// Whether the object matches every scope of the quota.
     #[must_use]
     pub fn is_in_scope(&self, quota: &Value, object: &Value) -> bool {
         scopes::all(&quota["spec"]).all(|scope| self.is_within(&scope, object))
     }
 
-    /// The scopes in a quota's spec that hold for the object: the name of each, and the whole as Go prints it.
+    /// The scopes in a quota's spec that match the object, each with its name and its Go representation.
     #[must_use]
     pub fn scopes(&self, spec: &Value, object: &Value) -> Vec<(String, String)> {
         let held = scopes::all(spec).filter(|scope| self.is_within(scope, object));
@@ -134,7 +134,7 @@ impl Evaluator {
         }
     }
 
-    /// What the object costs, by limit.
+    /// The object's usage, by limit.
     #[must_use]
     pub fn cost(&self, object: &Value, around: &dyn Surroundings) -> Resources {
         let mut cost = Resources::from([(self.count.clone(), number(1))]);
@@ -152,7 +152,7 @@ impl Evaluator {
         cost
     }
 
-    /// What these objects come to under each of the quota's limits that count them.
+    /// The total usage of these objects for each of the quota's limits that count them.
     #[must_use]
     pub fn used(
         &self,
@@ -173,7 +173,8 @@ impl Evaluator {
         used
     }
 
-    /// What the object does not say though one of these limits wants it said: `limits.memory for: a,b; requests.cpu for: a`.
+    /// The resources that these limits require but the object does not specify: `limits.memory for: a,b; requests.cpu
+    /// for: a`.
     #[must_use]
     pub fn missing(&self, limits: &[&str], object: &Value) -> Option<String> {
         if self.rules == Rules::Pods { pods::missing(limits, &object["spec"]) } else { None }

@@ -11,15 +11,15 @@ use super::scopes::Scope;
 use crate::cells;
 use crate::core::qos;
 
-/// Resources with limits of requests and of limits; without either word, requests are meant.
+/// Resources with quotas on both requests and limits. An unprefixed name means requests.
 const COMPUTE: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 const HUGE_PAGES: &str = "hugepages-";
-/// Begins the name by which the devices of a class are asked for that has no other.
+/// The prefix of the implicit resource name of a device class that has no other.
 pub(super) const DEVICES: &str = "deviceclass.resource.kubernetes.io/";
-/// Limits that want every container to say what it asks for.
+/// Limits that require every container to specify the resource.
 const MANDATORY: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 
-/// Whether a limit is one of what Pods ask for.
+/// Whether a limit applies to Pod resources.
 pub(super) fn looks_at(limit: &str) -> bool {
     let requested = limit.strip_prefix("requests.");
     let plain = requested.or_else(|| limit.strip_prefix("limits.")).unwrap_or(limit);
@@ -28,12 +28,12 @@ pub(super) fn looks_at(limit: &str) -> bool {
         || requested.is_some_and(|resource| resource.starts_with(HUGE_PAGES) || is_extended(resource))
 }
 
-/// Whether a resource is none of Kubernetes' own.
+/// Whether a resource is an extended resource.
 fn is_extended(resource: &str) -> bool {
     resource.starts_with(DEVICES) || (resource.contains('/') && !resource.contains("kubernetes.io/"))
 }
 
-/// Whether the Pod uses anything: it has not ended, and is not one that should be gone and that nobody can stop.
+/// Whether the Pod counts toward usage: it has not terminated, and is not stuck past its deletion grace period.
 pub(super) fn is_charged(pod: &Value, now: Timestamp) -> bool {
     if matches!(cells::str(pod, "status.phase"), "Succeeded" | "Failed") {
         return false;
@@ -44,7 +44,7 @@ pub(super) fn is_charged(pod: &Value, now: Timestamp) -> bool {
     !deleted.checked_add(SignedDuration::from_secs(grace)).is_ok_and(|end| now > end)
 }
 
-/// What the Pod costs beside being one.
+/// The Pod's usage, apart from the object count.
 pub(super) fn cost(pod: &Value) -> Resources {
     compute(&resources::taken_by_pod(pod, "requests"), &resources::taken_by_pod(pod, "limits"))
 }
@@ -65,7 +65,7 @@ fn compute(requests: &Resources, limits: &Resources) -> Resources {
     cost
 }
 
-/// What containers don't say though one of these limits wants it; nothing if the Pod says it as a whole.
+/// The resources that these limits require but containers do not specify; `None` if the Pod has pod-level resources.
 pub(super) fn missing(limits: &[&str], spec: &Value) -> Option<String> {
     let says = |which: &str| spec["resources"][which].as_object().is_some_and(|amounts| !amounts.is_empty());
     if says("requests") || says("limits") {
@@ -86,12 +86,12 @@ pub(super) fn missing(limits: &[&str], spec: &Value) -> Option<String> {
     (!missing.is_empty()).then(|| missing.into_iter().map(tell).collect::<Vec<_>>().join("; "))
 }
 
-/// Whether a Pod has a deadline: some quotas count only those that do, others only those that don't.
+/// Whether a Pod has an active deadline. Quota scopes can select Pods with or without one.
 pub fn is_terminating(pod: &Value) -> bool {
     cells::at(pod, "spec.activeDeadlineSeconds").as_i64().is_some_and(|seconds| seconds >= 0)
 }
 
-/// Whether the scope holds for the Pod.
+/// Whether the Pod matches the scope.
 pub(super) fn is_within(scope: &Scope<'_>, pod: &Value) -> bool {
     match scope.name {
         "Terminating" => is_terminating(pod),
@@ -107,13 +107,13 @@ pub(super) fn is_within(scope: &Scope<'_>, pod: &Value) -> bool {
     }
 }
 
-/// Whether a Pod asks for nothing: by its status, or by its spec if that says nothing yet.
+/// Whether a Pod is BestEffort, by its status, or by its spec if the status has no class yet.
 pub fn is_best_effort(pod: &Value) -> bool {
     let class = cells::str(pod, "status.qosClass");
     (if class.is_empty() { qos::class(pod) } else { class }) == "BestEffort"
 }
 
-/// Whether the Pod looks at Pods of other namespaces to be near them or far from them.
+/// Whether the Pod has affinity or anti-affinity to Pods in other namespaces.
 fn crosses_namespaces(pod: &Value) -> bool {
     let affinity = cells::at(pod, "spec.affinity");
     ["podAffinity", "podAntiAffinity"].iter().any(|which| {

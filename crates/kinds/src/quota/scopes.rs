@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cells;
 
-/// A scope, or an expression about one.
+/// A scope or a scope selector expression.
 pub(super) struct Scope<'a> {
     pub(super) name: &'a str,
     operator: &'a str,
@@ -31,7 +31,7 @@ impl fmt::Display for Scope<'_> {
 }
 
 impl Scope<'_> {
-    /// Whether the expression is true of one of these names, which an object has of the scope's kind.
+    /// Whether the expression matches one of these names, which are the object's values for the scope.
     pub(super) fn selects(&self, names: &[&str]) -> bool {
         match self.operator {
             "Exists" => !names.is_empty(),

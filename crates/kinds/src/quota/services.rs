@@ -9,12 +9,12 @@ use crate::cells;
 const BALANCERS: &str = "services.loadbalancers";
 const NODE_PORTS: &str = "services.nodeports";
 
-/// Whether a limit is one of these.
+/// Whether a limit applies to node ports or load balancers.
 pub(super) fn looks_at(limit: &str) -> bool {
     matches!(limit, BALANCERS | NODE_PORTS)
 }
 
-/// What a Service of this spec costs beside being one. Ports may not be given yet: what counts is that they will be.
+/// The usage of a Service with this spec, apart from the object count. Ports that have yet to be allocated count too.
 pub(super) fn cost(spec: &Value) -> Resources {
     let (kind, ports) = (cells::str(spec, "type"), cells::list(spec, "ports"));
     let on_nodes = match kind {

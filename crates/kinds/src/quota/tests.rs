@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Noon, one device class with an extended resource, and one Pod.
+/// A cluster at noon, with one device class that has an extended resource, and one Pod.
 struct Cluster(Value);
 
 impl Surroundings for Cluster {
@@ -32,7 +32,7 @@ fn cost(resource: &str, object: &Value) -> String {
     told(&of(resource).cost(object, &Cluster(Value::Null)))
 }
 
-/// What Pods come to under a quota of this spec.
+/// The usage of Pods under a quota with this spec.
 fn used(spec: Value, pods: &[Value]) -> String {
     told(&of("pods").used(&json!({"spec": spec}), pods.to_vec(), &Cluster(Value::Null)))
 }
@@ -84,7 +84,7 @@ fn a_pod_costs_what_it_asks_for_until_it_has_ended() {
     let mut ended = running.clone();
     ended["status"]["phase"] = json!("Succeeded");
     assert_eq!(cost("pods", &ended), "count/pods=1");
-    // A node that is gone cannot say that the Pod is, too.
+    // A lost node cannot confirm that its Pod is gone.
     for (deleted, is_charged) in [("2026-01-01T11:59:40Z", true), ("2026-01-01T11:59:20Z", false)] {
         let mut stuck = running.clone();
         stuck["metadata"] = json!({"deletionTimestamp": deleted, "deletionGracePeriodSeconds": 30});
@@ -94,7 +94,7 @@ fn a_pod_costs_what_it_asks_for_until_it_has_ended() {
 
 #[test]
 fn a_quota_adds_up_what_its_scopes_hold_for() {
-    // As the situation `quota-scopes` was recorded.
+    // As recorded in the scenario `quota-scopes`.
     let small = asking(json!({"cpu": "10m"}), json!({}));
     let mut limited = small.clone();
     limited["activeDeadlineSeconds"] = json!(3600);
@@ -105,7 +105,7 @@ fn a_quota_adds_up_what_its_scopes_hold_for() {
     assert_eq!(scoped("Terminating"), "cpu=10m pods=1");
     assert_eq!(scoped("NotTerminating"), "cpu=10m pods=2");
     assert_eq!(used(json!({"hard": {"count/pods": "5", "secrets": "1"}}), &pods), "count/pods=3");
-    // Of objects without that scope none counts.
+    // Objects to which the scope does not apply are not counted.
     let quota = json!({"spec": {"hard": {"services": "1"}, "scopes": ["BestEffort"]}});
     assert_eq!(told(&of("services").used(&quota, [json!({})], &Cluster(Value::Null))), "services=0");
 }

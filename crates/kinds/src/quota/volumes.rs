@@ -11,15 +11,15 @@ use crate::cells;
 
 const CLAIMS: &str = "persistentvolumeclaims";
 const STORAGE: &str = "requests.storage";
-/// Stands between a storage class and what is limited of it.
+/// The separator between a storage class and the limited resource.
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
 
-/// Whether a limit is one of storage.
+/// Whether a limit applies to storage.
 pub(super) fn looks_at(limit: &str) -> bool {
     limit == STORAGE || limit.rsplit_once(OF_CLASS).is_some_and(|(_, what)| matches!(what, CLAIMS | STORAGE))
 }
 
-/// What a claim costs beside being one.
+/// A claim's usage, apart from the object count.
 pub(super) fn cost(claim: &Value) -> Resources {
     let annotated = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class");
     let class = annotated.unwrap_or_else(|| cells::str(claim, "spec.storageClassName"));
@@ -32,7 +32,7 @@ pub(super) fn cost(claim: &Value) -> Resources {
     cost
 }
 
-/// What the claim asks for, or what it was given, while that is more. Quotas count whole bytes.
+/// The larger of the claim's requested and allocated storage. Quotas count whole bytes.
 fn storage(claim: &Value) -> Option<Quantity> {
     let asked = amount(cells::at(claim, "spec.resources.requests"), "storage")?;
     let given = amount(cells::at(claim, "status.allocatedResources"), "storage");
@@ -40,8 +40,7 @@ fn storage(claim: &Value) -> Option<Quantity> {
     Some(if counts.is_whole() { counts } else { Quantity::from_value(counts.value(), counts.format()) })
 }
 
-/// Whether the scope holds for the claim: of its classes of volume attributes the one it wants, the one it has and the one it is
-/// just getting count.
+/// Whether the claim matches the scope by its desired, current or pending volume attributes class.
 pub(super) fn is_within(scope: &Scope<'_>, claim: &Value) -> bool {
     let classes = [
         "spec.volumeAttributesClassName",

@@ -10,7 +10,7 @@ use crate::table::{AGE, NAME, TableColumn, column, wide, words};
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("rbac.authorization.k8s.io", "v1", "ClusterRoleBinding", "clusterrolebindings")
         .cluster()
@@ -40,7 +40,7 @@ impl Hooks for ClusterRoleBinding {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Role", "string", words(ROLE), |o, _| {
@@ -54,7 +54,7 @@ static TABLE: &[TableColumn] = &[
     }),
 ];
 
-/// What the field meant in v1beta1, which the column tells.
+/// The column's description, which is that of the v1beta1 field.
 const ROLE: &str = "roleRef can only reference a ClusterRole in the global namespace. If the RoleRef cannot be resolved, the \
                     Authorizer must return an error.";
 

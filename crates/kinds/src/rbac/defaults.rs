@@ -4,7 +4,7 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::{Object, empty, ensure, text};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
     &[("rbac.v1.ClusterRoleBinding", role_ref), ("rbac.v1.RoleBinding", role_ref), ("rbac.v1.Subject", subject)];
 

@@ -6,7 +6,7 @@ use crate::rules::NameRule;
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("rbac.authorization.k8s.io", "v1", "Role", "roles")
         .create_on_update()

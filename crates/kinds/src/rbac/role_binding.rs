@@ -10,7 +10,7 @@ use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, wide, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("rbac.authorization.k8s.io", "v1", "RoleBinding", "rolebindings")
         .create_on_update()
@@ -39,7 +39,7 @@ impl Hooks for RoleBinding {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Role", "string", words(ROLE), |o, _| {
@@ -66,7 +66,7 @@ pub(crate) fn subjects(binding: &Value, kind: &str) -> String {
     named.join(", ")
 }
 
-/// What the field meant in v1beta1, which the column tells.
+/// The column's description, which is that of the v1beta1 field.
 const ROLE: &str = "roleRef can reference a Role in the current namespace or a ClusterRole in the global namespace. If the \
                     RoleRef cannot be resolved, the Authorizer must return an error.";
 

@@ -9,7 +9,7 @@ use crate::check::{IMMUTABLE, Node, in_order};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
-/// Of a rule of a role.
+/// Validates a role's rule.
 pub(super) fn rule(rule: &Node<'_>, namespaced: bool, errors: &mut ErrorList) {
     rule.required("verbs", errors);
     if !rule.is_empty("nonResourceURLs") {
@@ -26,7 +26,7 @@ pub(super) fn rule(rule: &Node<'_>, namespaced: bool, errors: &mut ErrorList) {
     rule.required_as("resources", "resource rules must supply at least one resource", errors);
 }
 
-/// Of a binding.
+/// Validates a binding.
 pub(super) fn binding(binding: &Node<'_>, namespaced: bool, errors: &mut ErrorList) {
     let role = binding.get("roleRef");
     role.always_one_of("apiGroup", &[GROUP], errors);
@@ -51,11 +51,11 @@ pub(super) fn binding(binding: &Node<'_>, namespaced: bool, errors: &mut ErrorLi
     }
 }
 
-/// A binding keeps its role.
+/// A binding's role is immutable.
 pub(super) fn same_role(new: &Value, old: &Value, errors: &mut ErrorList) {
     if new["roleRef"] != old["roleRef"] {
         let role = Node::of(new, "roleRef");
-        // Printed as the type within Kubernetes has it.
+        // Printed as Kubernetes' internal type.
         let json = |key: &str| go::json(&role.str(key).into());
         let shown = in_order([("APIGroup", json("apiGroup")), ("Kind", json("kind")), ("Name", json("name"))]);
         errors.push(field::invalid(&role.path, role.value, IMMUTABLE).showing(shown));

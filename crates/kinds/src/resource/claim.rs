@@ -12,7 +12,7 @@ const MAX_REQUESTS: usize = 32;
 const MAX_ALTERNATIVES: usize = 8;
 const MODES: [&str; 2] = ["All", "ExactCount"];
 
-/// What is wrong with the spec of a claim.
+/// Validates a claim's spec.
 pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
     let devices = spec.get("devices");
     if at_most(&devices, "requests", MAX_REQUESTS, errors) {
@@ -67,7 +67,7 @@ fn request(request: &Node<'_>, errors: &mut ErrorList) {
         (Some(exactly), false) => {
             let why = "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set";
             errors.push(field::invalid(&request.path, &(), why));
-            // What can be said of a field alone is said all the same.
+            // Errors in individual fields are still reported.
             for part in alternatives.iter().chain([&exactly]) {
                 part.required("deviceClassName", errors);
                 part.one_of("allocationMode", &MODES, errors);
@@ -77,7 +77,7 @@ fn request(request: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Devices of a class, so many.
+/// Validates a request for a number of devices of a class.
 fn devices(wanted: &Node<'_>, errors: &mut ErrorList) {
     wanted.required_name("deviceClassName", names::is_dns1123_subdomain, errors);
     selectors(wanted, errors);
@@ -94,7 +94,7 @@ fn devices(wanted: &Node<'_>, errors: &mut ErrorList) {
     tolerations(wanted, errors);
 }
 
-/// The requests that something is about: each has to be one of the claim, or an alternative of one.
+/// Validates request references, each of which must name a request of the claim or one of its alternatives.
 pub(super) fn references(parent: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
     if !at_most(parent, "requests", MAX_REQUESTS, errors) {
         return;
@@ -104,7 +104,7 @@ pub(super) fn references(parent: &Node<'_>, devices: &Node<'_>, errors: &mut Err
     once(&references, |reference| reference.text().to_owned(), errors);
 }
 
-/// One of them.
+/// Validates one request reference.
 pub(super) fn reference(reference: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
     let named = |list: Vec<Node<'_>>, name: &str| list.into_iter().any(|one| one.str("name") == name);
     let has = |reference: &str| match reference.split_once('/') {

@@ -14,18 +14,18 @@ use crate::strategy::Strategy;
 
 const MAX_CONSUMERS: usize = 256;
 const MAX_RESULTS: usize = 32;
-/// Those of the class and those of the claim.
+/// The limit for class and claim configurations combined.
 const MAX_CONFIGS: usize = 64;
 const MAX_INTERFACE_NAME: usize = 256;
 const MAX_HARDWARE_ADDRESS: usize = 128;
 const MAX_ADDRESSES: usize = 16;
 
-/// The rules of the `status` subresource.
+/// The strategy of the `status` subresource.
 pub(super) fn strategy() -> Strategy {
     Strategy::checked(validate).resets(&["metadata"]).prepared_by(drop_deallocated)
 }
 
-/// `driver/pool/device`, and the share if it is one.
+/// `driver/pool/device`, plus the share ID if there is one.
 fn id(device: &Value) -> String {
     let parts: Vec<&str> =
         ["driver", "pool", "device", "shareID"].iter().filter_map(|key| device[key].as_str()).collect();
@@ -36,7 +36,7 @@ fn allocated(claim: &Value) -> Vec<String> {
     tree::list(claim, &["status", "allocation", "devices", "results"]).iter().map(id).collect()
 }
 
-/// Who takes an allocation back need not know that drivers told of its devices.
+/// Drops the statuses of deallocated devices, so that the client that deallocates need not know about them.
 fn drop_deallocated(new: &mut Value, old: &Value, _: &Context<'_>) {
     let (has, had) = (allocated(new), allocated(old));
     let Some(Value::Array(devices)) = tree::get_mut(new, &["status", "devices"]) else { return };

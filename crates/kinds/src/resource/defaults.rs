@@ -5,7 +5,7 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::{Object, absent, empty, text};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("resource.v1.ExactDeviceRequest", request),
     ("resource.v1.DeviceSubRequest", request),

@@ -11,7 +11,7 @@ use crate::definition::Definition;
 use crate::rules::NameRule;
 use crate::table::NAME_AND_AGE;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "DeviceClass", "deviceclasses")
         .returns_deleted()

@@ -12,7 +12,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "DeviceTaintRule", "devicetaintrules")
         .cluster()
@@ -30,7 +30,7 @@ impl Hooks for DeviceTaintRule {
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context<'_>) {
-        // Tolerations count their seconds from when the taint got its effect.
+        // Toleration seconds count from when the taint got its effect.
         let (is, was) = (&new["spec"]["taint"], &old["spec"]["taint"]);
         if is["effect"] != was["effect"] && is["timeAdded"] == was["timeAdded"] {
             tree::set(new, &["spec", "taint", "timeAdded"], time::format(ctx.now));
@@ -59,7 +59,7 @@ fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
     words::conditions(&Node::of(new, "status"), errors);
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Key", "string", field("resource.v1.DeviceTaint", "key"), |o, _| cells::text(o, "spec.taint.key")),

@@ -8,7 +8,7 @@ use crate::check::{Node, POSITIVE};
 
 const MAX_VALUES: usize = 10;
 
-/// Of the policy of a capacity, if it has one.
+/// Validates a capacity's request policy, if it has one.
 pub(super) fn validate(capacity: &Node<'_>, errors: &mut ErrorList) {
     let policy = capacity.get("requestPolicy");
     let all = capacity.get("value").quantity().unwrap_or_else(Quantity::zero);

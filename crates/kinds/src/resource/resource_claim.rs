@@ -10,7 +10,7 @@ use crate::declarative::immutable;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "ResourceClaim", "resourceclaims")
         .returns_deleted()
@@ -20,7 +20,7 @@ pub(crate) fn definition() -> Definition {
         .check_update(|new, old, errors| immutable(&Node::root(new), &Node::root(old), "spec", errors))
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("State", "string", words("A summary of the current state (allocated, pending, reserved, etc.)."), |o, _| {

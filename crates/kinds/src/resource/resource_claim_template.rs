@@ -9,7 +9,7 @@ use crate::definition::Definition;
 use crate::metadata;
 use crate::table::NAME_AND_AGE;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "ResourceClaimTemplate", "resourceclaimtemplates")
         .returns_deleted()

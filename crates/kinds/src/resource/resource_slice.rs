@@ -10,7 +10,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "ResourceSlice", "resourceslices")
         .returns_deleted()
@@ -51,7 +51,7 @@ impl Hooks for ResourceSlice {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Node", "string", field("resource.v1.ResourceSliceSpec", "nodeName"), |o, _| {

@@ -13,10 +13,10 @@ use crate::check::Node;
 
 const MAX_SELECTORS: usize = 32;
 
-/// The longest expression, in bytes, and the dearest.
+/// The maximum length of an expression in bytes, and its maximum cost.
 const MAX_LENGTH: usize = 10 * 1024;
 const MAX_COST: u64 = 1_000_000;
-/// How many attributes and capacities a device has at most.
+/// The maximum number of attributes and capacities of a device.
 const MAX_ENTRIES: u64 = 32;
 
 /// `device`, with its driver, attributes and capacities by domain and name.
@@ -46,7 +46,7 @@ impl Sizes for Device {
     }
 }
 
-/// Of a list of selectors.
+/// Validates a list of selectors.
 pub(super) fn selectors(parent: &Node<'_>, errors: &mut ErrorList) {
     if !at_most(parent, "selectors", MAX_SELECTORS, errors) {
         return;
@@ -89,7 +89,7 @@ mod tests {
         errors.iter().map(ToString::to_string).collect()
     }
 
-    /// The expressions of the documentation and of `k8s.io/dynamic-resource-allocation/cel`; errors as they were recorded.
+    /// The expressions from the documentation and from `k8s.io/dynamic-resource-allocation/cel`, with recorded errors.
     #[test]
     fn selectors_are_about_devices() {
         for expression in [

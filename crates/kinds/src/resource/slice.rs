@@ -9,7 +9,7 @@ use crate::core::pod_spec::node_selector;
 use crate::declarative;
 
 const MAX_DEVICES: usize = 128;
-/// Of devices with taints or counters there may be fewer.
+/// The lower limit that applies to devices with taints or counters.
 const MAX_COMPLEX_DEVICES: usize = 64;
 const MAX_COUNTER_SETS: usize = 8;
 const MAX_CONSUMED_SETS: usize = 2;
@@ -17,10 +17,10 @@ const MAX_COUNTERS: usize = 32;
 const MAX_VALUE: usize = 64;
 const MAX_TAINTS: usize = 16;
 const MAX_CONDITIONS: usize = 4;
-/// Attributes and capacities of a device together.
+/// The limit for a device's attributes and capacities combined.
 const MAX_ATTRIBUTES: usize = 32;
 
-/// What is wrong with the spec of a slice; `old` is the one before.
+/// Validates a slice's spec. `old` is the previous one.
 pub(super) fn validate(spec: &Node<'_>, old: Option<&Node<'_>>, errors: &mut ErrorList) {
     spec.csi_driver("driver", errors);
     let own = spec.get("pool");
@@ -68,7 +68,7 @@ fn one_term(selector: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// On which nodes the devices of a slice are.
+/// Validates the node selection of a slice.
 fn placed(spec: &Node<'_>, errors: &mut ErrorList) {
     let mut set = Vec::new();
     if let Some(name) = spec.given("nodeName") {
@@ -143,7 +143,7 @@ fn device(device: &Node<'_>, chooses_nodes: bool, errors: &mut ErrorList) {
     placement(device, chooses_nodes, errors);
 }
 
-/// `1.2.3`, maybe with `-pre.release` and `+build`.
+/// `1.2.3`, optionally with `-pre.release` and `+build`.
 fn is_semver(text: &str) -> bool {
     let (text, build) = text.split_once('+').unwrap_or((text, "0"));
     let (release, pre) = text.split_once('-').unwrap_or((text, "0"));
@@ -155,7 +155,7 @@ fn is_semver(text: &str) -> bool {
         && build.split('.').all(is_word)
 }
 
-/// On which nodes a device is, where the slice leaves that to its devices.
+/// Validates a device's node selection, which applies if the slice selects nodes per device.
 fn placement(device: &Node<'_>, chooses: bool, errors: &mut ErrorList) {
     const KEYS: [(&str, &str); 3] =
         [("nodeName", "`nodeName`"), ("nodeSelector", "`nodeSelector`"), ("allNodes", "`allNodes`")];
@@ -199,7 +199,7 @@ fn counters(set: &Node<'_>, name: &str, errors: &mut ErrorList) {
     }
 }
 
-/// What has to be so before a Pod is bound to a node with the device, and what must not be.
+/// Validates a device's binding conditions and binding failure conditions.
 pub(super) fn binding(device: &Node<'_>, errors: &mut ErrorList) {
     const BOTH: [&str; 2] = ["bindingConditions", "bindingFailureConditions"];
     for key in BOTH {

@@ -12,7 +12,7 @@ use crate::declarative;
 const MAX_CONDITIONS: usize = 8;
 const MAX_POOL: usize = 253;
 const MAX_IDENTIFIER: usize = 32;
-/// Parameters of a driver may be so long, in bytes.
+/// The maximum size of a driver's parameters, in bytes.
 const MAX_PARAMETERS: usize = 10 * 1024;
 const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
 
@@ -20,7 +20,7 @@ fn wrong(rule: fn(&str) -> Vec<String>, text: &str, at: &Path, errors: &mut Erro
     errors.extend(rule(text).into_iter().map(|why| field::invalid(at, text, why)));
 }
 
-/// The name of a pool: subdomains with slashes between.
+/// Validates a pool name: subdomains separated by slashes.
 pub(super) fn pool(name: &str, at: &Path, errors: &mut ErrorList) {
     if name.is_empty() {
         return errors.push(field::required(at, ""));
@@ -38,7 +38,7 @@ fn identifier(name: &str, at: &Path, errors: &mut ErrorList) {
     wrong(names::is_c_identifier, name, at, errors);
 }
 
-/// The name of an attribute or a capacity: an identifier, and maybe the domain of who defines it.
+/// Validates an attribute or capacity name: an identifier with an optional domain.
 pub(super) fn qualified(name: &str, at: &Path, errors: &mut ErrorList) {
     match name.split('/').collect::<Vec<_>>()[..] {
         [own] => identifier(own, at, errors),
@@ -58,7 +58,7 @@ pub(super) fn qualified(name: &str, at: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// The same with the domain.
+/// The same, but the domain is required.
 pub(super) fn fully_qualified(name: &str, at: &Path, errors: &mut ErrorList) {
     qualified(name, at, errors);
     if !name.contains('/') {
@@ -67,7 +67,7 @@ pub(super) fn fully_qualified(name: &str, at: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// What is given to a driver.
+/// Validates a driver configuration.
 pub(super) fn configuration(config: &Node<'_>, errors: &mut ErrorList) {
     let Some(opaque) = config.given("opaque") else {
         return errors.push(field::required(&config.path.child("opaque"), ""));
@@ -76,13 +76,13 @@ pub(super) fn configuration(config: &Node<'_>, errors: &mut ErrorList) {
     raw_object(&opaque.get("parameters"), errors);
 }
 
-/// The conditions of a device or of a rule.
+/// Validates the conditions of a device or rule.
 pub(super) fn conditions(status: &Node<'_>, errors: &mut ErrorList) {
     at_most(status, "conditions", MAX_CONDITIONS, errors);
     crate::conditions::validate(status, errors);
 }
 
-/// What only a driver understands.
+/// Validates opaque driver data.
 pub(super) fn raw_object(parameters: &Node<'_>, errors: &mut ErrorList) {
     if parameters.value.is_null() {
         errors.push(field::required(&parameters.path, ""));
@@ -93,14 +93,14 @@ pub(super) fn raw_object(parameters: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// What keeps devices from being used.
+/// Validates a device taint.
 pub(super) fn taint(taint: &Node<'_>, errors: &mut ErrorList) {
     taint.named("key", names::is_qualified_name, errors);
     taint.named("value", names::is_label_value, errors);
     taint.required_one_of("effect", &EFFECTS, errors);
 }
 
-/// Who uses them all the same.
+/// Validates device tolerations.
 pub(super) fn tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
     for toleration in parent.list("tolerations") {
         if !toleration.is_empty("key") {
@@ -120,7 +120,7 @@ pub(super) fn tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// No more items than that. False: there are more, and none is looked at.
+/// Checks the maximum number of items. Returns false if it is exceeded, in which case the items are not validated.
 pub(super) fn at_most(parent: &Node<'_>, key: &str, most: usize, errors: &mut ErrorList) -> bool {
     let count = parent.list(key).len();
     if count > most {
@@ -129,7 +129,7 @@ pub(super) fn at_most(parent: &Node<'_>, key: &str, most: usize, errors: &mut Er
     count <= most
 }
 
-/// No two of them have the same name.
+/// The items' names must be unique.
 pub(super) fn once(items: &[Node<'_>], name: fn(&Node<'_>) -> String, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for item in items {

@@ -4,6 +4,6 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::absent;
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
     &[("scheduling.v1.PriorityClass", |o| absent(o, "preemptionPolicy", "PreemptLowerPriority"))];

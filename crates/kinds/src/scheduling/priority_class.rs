@@ -10,7 +10,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
 use trireme_machinery::path::Path;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("scheduling.k8s.io", "v1", "PriorityClass", "priorityclasses")
         .cluster()
@@ -48,7 +48,7 @@ impl Hooks for PriorityClass {
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Value", "integer", field("scheduling.v1.PriorityClass", "value"), |o, _| cells::number(o, "value")),

@@ -12,7 +12,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "CSIDriver", "csidrivers")
         .returns_deleted()
@@ -59,14 +59,14 @@ impl Hooks for CsiDriver {
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        // It counts its changes, though it is created without a generation.
+        // Updates increment the generation, although the object is created without one.
         if self.bumps_generation(new, old) {
             meta::set_generation(new, meta::generation(old) + 1);
         }
     }
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("AttachRequired", "boolean", field("storage.v1.CSIDriverSpec", "attachRequired"), |o, _| {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::names;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "CSIStorageCapacity", "csistoragecapacities")
         .conditional_update()
@@ -34,7 +34,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// Of labels of Nodes that are on their way out.
+/// Warns about deprecated Node labels.
 fn warnings(capacity: &Value) -> Vec<String> {
     let (topology, mut warnings) = (Node::of(capacity, "nodeTopology"), Vec::new());
     pod_warnings::expressions(&topology, false, &mut warnings);

@@ -5,7 +5,7 @@ use trireme_machinery::schema::DefaultFn;
 
 use crate::defaults::{Object, absent, empty, ensure};
 
-/// Type and defaults.
+/// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
     &[("storage.v1.StorageClass", storage_class), ("storage.v1.CSIDriver", csi_driver)];
 

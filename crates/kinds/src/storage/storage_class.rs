@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "StorageClass", "storageclasses")
         .returns_deleted()
@@ -23,7 +23,7 @@ pub(crate) fn definition() -> Definition {
         .warn(warnings)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Provisioner", "string", field("storage.v1.StorageClass", "provisioner"), |o, _| {
@@ -56,7 +56,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     topologies(&root, errors);
 }
 
-/// Terms say different things; to Kubernetes a term that says nothing is one too many.
+/// Terms must be distinct. Kubernetes treats an empty term as a duplicate.
 fn topologies(root: &Node<'_>, errors: &mut ErrorList) {
     let mut before = vec![BTreeMap::new()];
     for term in root.list("allowedTopologies") {
@@ -92,7 +92,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     immutable(&new, &old, "volumeBindingMode", errors);
 }
 
-/// Of labels of Nodes that are on their way out.
+/// Warns about deprecated Node labels.
 fn warnings(class: &Value) -> Vec<String> {
     let terms = Node::root(class).list("allowedTopologies");
     let keys = terms.iter().flat_map(|term| term.list("matchLabelExpressions")).map(|expression| expression.get("key"));

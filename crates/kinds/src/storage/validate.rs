@@ -8,7 +8,7 @@ use crate::check::Node;
 const MAX_PARAMETERS: usize = 512;
 const MAX_PARAMETERS_SIZE: usize = 256 << 10;
 
-/// Of the name of who makes volumes.
+/// Validates a provisioner or driver name.
 pub(super) fn driver(root: &Node<'_>, key: &str, errors: &mut ErrorList) {
     if root.required(key, errors) {
         let at = root.path.child(key);
@@ -17,7 +17,7 @@ pub(super) fn driver(root: &Node<'_>, key: &str, errors: &mut ErrorList) {
     }
 }
 
-/// Of the parameters of a class.
+/// Validates the parameters of a class.
 pub(super) fn parameters(root: &Node<'_>, errors: &mut ErrorList) {
     let parameters = root.entries("parameters");
     let at = root.path.child("parameters");

@@ -11,7 +11,7 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "VolumeAttachment", "volumeattachments")
         .returns_deleted()
@@ -23,7 +23,7 @@ pub(crate) fn definition() -> Definition {
         .check_update(validate_update)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Attacher", "string", field("storage.v1.VolumeAttachmentSpec", "attacher"), |o, _| {
@@ -63,7 +63,8 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// A Pod's own volume, translated to CSI: it has nothing of what binds a PersistentVolume to a claim.
+/// Validates an inline volume that was translated to CSI. It may not have the fields that bind a PersistentVolume to a
+/// claim.
 fn inline_volume(volume: &Node<'_>, errors: &mut ErrorList) {
     const INLINE: &str = "in the context of inline volumes";
     for key in ["claimRef", "capacity", "nodeAffinity", "storageClassName"] {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "VolumeAttributesClass", "volumeattributesclasses")
         .returns_deleted()
@@ -19,7 +19,7 @@ pub(crate) fn definition() -> Definition {
         .check_update(validate_update)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
     column("DriverName", "string", field("storage.v1.VolumeAttributesClass", "driverName"), |o, _| {

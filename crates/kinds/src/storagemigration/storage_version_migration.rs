@@ -11,7 +11,7 @@ use crate::definition::Definition;
 use crate::strategy::Strategy;
 use crate::table::{TableColumn, column, field, words};
 
-/// What it is.
+/// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storagemigration.k8s.io", "v1", "StorageVersionMigration", "storageversionmigrations")
         .cluster()
@@ -22,7 +22,7 @@ pub(crate) fn definition() -> Definition {
         .check_update(validate_update)
 }
 
-/// What `kubectl get` shows.
+/// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     column("Name", "string", field("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta", "name"), |o, _| {
         cells::text(o, "metadata.name")
@@ -66,7 +66,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     );
 }
 
-/// A migration begins at one version and ends in one way.
+/// A migration has one starting version and one outcome.
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     let (is, was) = (Node::of(new, "status"), Node::of(old, "status"));
     let version = is.str("resourceVersion");

@@ -1,4 +1,5 @@
-//! Definitions and their custom resources. What is expected is what kube-apiserver 1.37.2 answers to such schemas.
+//! Definitions and their custom resources. The expected values are the responses of kube-apiserver 1.37.2 for these
+//! schemas.
 
 use serde_json::{Value, json};
 use trireme_kinds::custom;
@@ -17,7 +18,7 @@ fn define(spec: &Value) -> Written {
     create("CustomResourceDefinition", json!({"metadata": {"name": "ws.a.io"}, "spec": spec}))
 }
 
-/// What is wrong with a `spec` of this schema that takes the place of an `old` one.
+/// The errors for updating a `spec` with this schema from `old`.
 fn mistakes(schema: &Value, new: Value, old: Value) -> String {
     let mut definition = define(schema).accepted().object;
     definition["status"] =

@@ -1,4 +1,4 @@
-//! Rules about single fields that no golden record asks for.
+//! Single-field rules that no golden record covers.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! What writes make of objects and what they refuse. Rules and words are those of upstream's `strategy.go` and
-//! `validation.go` of each kind.
+//! How writes prepare and validate objects. The rules and messages are those of each kind's upstream `strategy.go` and
+//! `validation.go`.
 
 mod certificates;
 mod custom;
@@ -16,7 +16,7 @@ use crate::validation::with;
 const NOW: &str = "2026-01-02T00:00:00Z";
 const EARLIER: &str = "2026-01-01T00:00:00Z";
 
-/// An object after a write, and what was said of the write.
+/// An object after a write, and the write's result.
 struct Written {
     kind: &'static Kind,
     object: Value,
@@ -72,7 +72,7 @@ impl Written {
     }
 }
 
-/// Conditions that hold.
+/// Conditions whose status is True.
 fn holding(types: &[&str]) -> Value {
     types.iter().map(|ty| json!({"type": ty, "status": "True"})).collect()
 }

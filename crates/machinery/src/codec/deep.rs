@@ -9,13 +9,13 @@ use serde_json::de::SliceRead;
 
 use super::KEPT_DEPTH;
 
-/// How deep a text is read: an object, and what is put around it (a list, a Table's row in a watch event, a review).
+/// The depth limit for parsing: an object plus its wrapper (a list, a Table row in a watch event, or a review).
 const READ_DEPTH: usize = KEPT_DEPTH + 16;
 
-/// As [`serde_json::from_slice`].
+/// Like [`serde_json::from_slice`].
 ///
 /// # Errors
-/// The text is no JSON of a `T`, or nests deeper than anything that holds an object.
+/// The text is not valid JSON for a `T`, or nests deeper than any wrapped object can.
 pub fn from_slice<'de, T: Deserialize<'de>>(text: &'de [u8]) -> serde_json::Result<T> {
     let mut deserializer = deserializer(text);
     let value = T::deserialize(&mut deserializer)?;
@@ -38,7 +38,7 @@ pub fn can_be_kept(text: &[u8]) -> bool {
 }
 
 fn nests_within(text: &[u8], most: usize) -> bool {
-    // Few texts have so many brackets at all, and sums that fit a byte are counted many at once.
+    // Fast path: few texts have that many brackets, and byte-sized sums are vectorized.
     let brackets = |chunk: &[u8]| chunk.iter().map(|byte| u8::from(matches!(byte, b'[' | b'{'))).sum::<u8>();
     if text.len() <= most || text.chunks(128).map(|chunk| usize::from(brackets(chunk))).sum::<usize>() <= most {
         return true;

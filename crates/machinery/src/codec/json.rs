@@ -8,17 +8,17 @@ use super::{KEPT_DEPTH, MAX_DEPTH, Parsed};
 use crate::Error;
 use crate::go::quote_byte;
 
-/// More keys than this that stand twice are not told.
+/// The maximum number of duplicate keys to report.
 const MAX_DUPLICATES: usize = 100;
-/// Nor are more told once their paths took so much work: a key may stand many times below a very long one.
+/// Limits the work spent on formatting their paths, since a key may repeat many times under a very long one.
 const MAX_SPELLED: usize = 1 << 20;
 
-/// Reads one JSON value.
+/// Parses one JSON value.
 pub fn parse(body: &[u8]) -> Result<Parsed, Error> {
     Parser { body, at: 0, stack: Vec::new(), duplicates: Vec::new(), spelled: 0, too_deep: false }.run()
 }
 
-/// What Go calls the type of a value in its errors.
+/// The name of a value's type in Go's errors.
 pub fn kind_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
@@ -30,7 +30,7 @@ pub fn kind_of(value: &Value) -> &'static str {
     }
 }
 
-/// A list or a map whose end is not reached yet.
+/// An unclosed list or map.
 enum Open {
     List(Vec<Value>),
     Map { map: Map<String, Value>, key: String },
@@ -41,7 +41,7 @@ struct Parser<'a> {
     at: usize,
     stack: Vec<Open>,
     duplicates: Vec<String>,
-    /// The work that the paths of duplicates took so far, in steps and bytes.
+    /// The work spent so far on the paths of duplicates, in steps and bytes.
     spelled: usize,
     too_deep: bool,
 }
@@ -102,7 +102,7 @@ impl Parser<'_> {
         Ok(Parsed { value, duplicates: self.duplicates, too_deep: self.too_deep })
     }
 
-    /// A list or a map that ends, unless it lies too deep.
+    /// Returns a closed list or map, unless it is nested too deeply.
     fn kept(&mut self, value: Value) -> Value {
         if self.stack.len() < KEPT_DEPTH {
             return value;
@@ -111,7 +111,7 @@ impl Parser<'_> {
         Value::Null
     }
 
-    /// A value that needs no stack; `None` after opening one that does.
+    /// Parses a value that needs no stack, or opens a container and returns `None`.
     fn value(&mut self) -> Result<Option<Value>, Error> {
         self.skip_space();
         let value = match self.byte() {
@@ -273,7 +273,7 @@ impl Parser<'_> {
         Ok(c)
     }
 
-    /// Half of a surrogate pair alone stands for the replacement character.
+    /// A lone surrogate decodes to the replacement character.
     fn unicode(&mut self) -> Result<char, Error> {
         let high = self.four_hex()?;
         if (0xd800..0xdc00).contains(&high) && self.body[self.at..].starts_with(b"\\u") {
@@ -312,7 +312,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What stands here may not, or the body ends.
+    /// The error for an unexpected character or end of input.
     fn unexpected(&self, context: &str) -> Error {
         match self.byte() {
             Some(byte) => Error::Json(format!("invalid character {} {context}", quote_byte(byte))),
@@ -320,7 +320,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The same in the middle of a word, where Go takes the end for a blank.
+    /// The same inside a literal, where Go reports the end of input as a space.
     fn unexpected_inside(&self, context: &str) -> Error {
         Error::Json(format!("invalid character {} {context}", quote_byte(self.byte().unwrap_or(b' '))))
     }
@@ -435,7 +435,7 @@ mod tests {
         fn no_body_makes_it_panic(body in prop::collection::vec(prop::sample::select(b"{}[]\",:\\u019e-+.tfn \x00\xff".to_vec()), 0..40)) {
             let ours = parse(&body).is_ok();
             let lossy = String::from_utf8_lossy(&body).into_owned();
-            // serde_json refuses half surrogate pairs and numbers beyond floats, which are no matter of form.
+            // serde_json rejects lone surrogates and out-of-range numbers, which are not syntax errors.
             if let Err(theirs) = serde_json::from_str::<Value>(&lossy) {
                 let form = !theirs.to_string().contains("surrogate") && !theirs.to_string().contains("out of range")
                     && !theirs.to_string().contains("hex escape");

@@ -18,22 +18,22 @@ use crate::Error;
 use crate::gvk::GroupVersionKind;
 use crate::status::Status;
 
-/// How deep a body may nest.
+/// The maximum nesting depth of a body.
 pub const MAX_DEPTH: usize = 10_000;
 
-/// How deep a value is kept. No typed kind nests so deep, so what lies deeper is in a field that decoding drops; only
-/// where unknown fields are preserved it would be lost, and such a body must be refused. Everything that walks over a
-/// value may therefore recurse, on the stack of a service's thread; [`deep`] reads such values.
+/// The depth to which values are retained. No typed kind nests this deep, so anything deeper is in a field that
+/// decoding drops. It would be lost only where unknown fields are preserved, and such a body must be rejected. Code
+/// that walks a value may therefore recurse on a service thread's stack. [`deep`] parses such values.
 pub const KEPT_DEPTH: usize = 1_000;
 
-/// A body, and what is odd about it.
+/// A parsed body and its irregularities.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Parsed {
-    /// The value; of a key that stands twice, the last.
+    /// The value. For a duplicate key, the last one wins.
     pub value: Value,
-    /// The keys that stand twice, in the words of strict decoding (`duplicate field "data.k"`).
+    /// The duplicate keys, as strict decoding reports them (`duplicate field "data.k"`).
     pub duplicates: Vec<String>,
-    /// Whether something lay below [`KEPT_DEPTH`]; null stands in its place.
+    /// Whether anything was nested deeper than [`KEPT_DEPTH`] and replaced by null.
     pub too_deep: bool,
 }
 
@@ -46,7 +46,7 @@ pub enum Format {
     Yaml,
 }
 
-/// Reads a body.
+/// Parses a body.
 pub fn parse(format: Format, body: &[u8]) -> Result<Parsed, Error> {
     match format {
         Format::Json => json::parse(body),
@@ -54,7 +54,7 @@ pub fn parse(format: Format, body: &[u8]) -> Result<Parsed, Error> {
     }
 }
 
-/// Reads `apiVersion` and `kind`, which may both be missing, but not be anything else than text.
+/// Reads `apiVersion` and `kind`. Each may be missing, but must otherwise be a string.
 pub fn version_kind(value: &Value) -> Result<(&str, &str), Error> {
     const TYPE: &str =
         r#"struct { APIVersion string "json:\"apiVersion,omitempty\""; Kind string "json:\"kind,omitempty\"" }"#;
@@ -73,7 +73,7 @@ pub fn version_kind(value: &Value) -> Result<(&str, &str), Error> {
     }
 }
 
-/// 400: the body is not even something with a version and a kind.
+/// 400: the body's version and kind cannot be determined.
 pub fn unrecognized(expected_kind: &str, error: &Error, body: &[u8]) -> Status {
     let why = match error {
         Error::Json(why) => format!("couldn't get version/kind; json parse error: {why}"),
@@ -85,7 +85,7 @@ pub fn unrecognized(expected_kind: &str, error: &Error, body: &[u8]) -> Status {
     ))
 }
 
-/// 400: the body says what it is, and does not decode as that.
+/// 400: the body does not decode as the kind that it declares.
 pub fn cannot_be_handled(found: &GroupVersionKind, expected_kind: &str, why: &str) -> Status {
     Status::bad_request(format!(
         "{} in version {} cannot be handled as a {expected_kind}: {why}",
@@ -94,7 +94,7 @@ pub fn cannot_be_handled(found: &GroupVersionKind, expected_kind: &str, why: &st
     ))
 }
 
-/// What strict decoding says about everything that it minds.
+/// Formats the error of strict decoding from its violations.
 pub fn strict_error(complaints: &[String]) -> String {
     format!("strict decoding error: {}", complaints.join(", "))
 }

@@ -2,10 +2,10 @@
 
 use serde_json::{Number, Value};
 
-/// What a scalar stands for.
+/// A resolved scalar.
 pub(super) enum Scalar {
     Value(Value),
-    /// A number that JSON cannot say.
+    /// A number that JSON cannot represent.
     Unsupported(&'static str),
 }
 

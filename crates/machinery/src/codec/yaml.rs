@@ -12,14 +12,14 @@ use crate::go::{json as go_json, quote};
 
 pub use super::yaml_writer::write;
 
-/// How many bytes the copies for anchors and aliases may take altogether, so that a small body does not unfold without end.
+/// The total size in bytes of the copies for anchors and aliases, so that a small body cannot expand without bound.
 const MAX_COPIED: usize = 32 << 20;
-/// What a value takes beside its text, roughly.
+/// A value's approximate overhead, excluding its text.
 const VALUE_BYTES: usize = 64;
 
-/// Reads the first document of a YAML stream.
+/// Parses the first document of a YAML stream.
 pub fn parse(body: &[u8]) -> Result<Parsed, Error> {
-    // JSON is YAML, and what most clients send; its duplicates are told by line below.
+    // Most clients send JSON, which is also YAML. Its duplicates are reported by line below.
     if body.first() == Some(&b'{')
         && let Ok(parsed) = json::parse(body)
         && parsed.duplicates.is_empty()
@@ -30,7 +30,7 @@ pub fn parse(body: &[u8]) -> Result<Parsed, Error> {
     Composer::default().run(text)
 }
 
-/// A list or a map whose end is not reached yet.
+/// An unclosed list or map.
 struct Open {
     anchor: usize,
     at: Where,
@@ -61,7 +61,7 @@ struct Composer {
 impl Composer {
     fn run(mut self, text: &str) -> Result<Parsed, Error> {
         let mut options = Options::default();
-        // The depth is refused in `open`, in Kubernetes' words.
+        // `open` enforces the depth limit, with Kubernetes' message.
         (options.flow_nesting_limit, options.block_nesting_limit) = (2 * MAX_DEPTH, 2 * MAX_DEPTH);
         options.block_scalar_eof_without_line_feed = true;
         options.set_emit_comments(false);
@@ -145,7 +145,7 @@ impl Composer {
         self.finish(value, open.anchor, open.line)
     }
 
-    /// A value is complete: it goes into what is open, or is the document.
+    /// Adds a complete value to the open container, or returns it as the document.
     fn finish(&mut self, value: Value, anchor: usize, line: usize) -> Result<Option<Value>, Error> {
         if anchor != 0 {
             let extent = Extent::of(&value);
@@ -272,11 +272,11 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, Er
     }
 }
 
-/// The parser's error in the words of the library that Kubernetes reads YAML with.
+/// Translates the parser's error into the message of Kubernetes' YAML library.
 fn scan_error(error: &ScanError) -> Error {
     let line = error.marker().line();
-    // That library counts lines from zero where its parser complains, from one where its scanner does, and leaves
-    // the first line out.
+    // That library counts lines from zero for parser errors and from one for scanner errors, and omits the number of
+    // the first line.
     let (words, scanner) = match error.kind() {
         ErrorKind::MappingValueNotAllowed | ErrorKind::FlowMappingValueAdjacentCollection => {
             ("mapping values are not allowed in this context".to_owned(), true)
@@ -407,7 +407,7 @@ mod tests {
         assert!(error(&doubled).contains("exceeded max depth"));
     }
 
-    /// As libyaml, of which Kubernetes' reader is a port.
+    /// Matches libyaml, of which Kubernetes' parser is a port.
     #[test]
     fn a_block_that_ends_the_body_gets_no_line_break_added() {
         assert_eq!(value("a: |\n  text"), json!({"a": "text"}));

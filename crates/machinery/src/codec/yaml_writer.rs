@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::resolve::{self, Scalar};
 
-/// What would be indented further is written on one line: else a deep and wide value would be gigabytes of blanks.
+/// Anything indented further is written on one line. Otherwise a deep and wide value could take gigabytes of spaces.
 const MAX_INDENT: usize = 128;
 
 /// A value as a YAML document.
@@ -19,7 +19,7 @@ pub fn write(value: &Value) -> String {
     out
 }
 
-/// Writes a value; `inline` when something (`key:` or `-`) stands before it on the line.
+/// Writes a value. `inline` means that `key:` or `-` precedes it on the line.
 fn node(out: &mut String, value: &Value, indent: usize, inline: bool) {
     match value {
         _ if indent > MAX_INDENT => {
@@ -55,7 +55,7 @@ fn node(out: &mut String, value: &Value, indent: usize, inline: bool) {
     }
 }
 
-/// Writes what follows `key:`. A list stands at the key's own indentation, as Go's writer has it.
+/// Writes the value after `key:`. As in Go's writer, a list has the same indentation as its key.
 fn entry(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Object(map) if !map.is_empty() => {

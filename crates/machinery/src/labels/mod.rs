@@ -15,7 +15,7 @@ use crate::{Error, names, tree};
 
 pub use validate::{Options, validate_selector};
 
-/// Which objects are meant, by their labels. All terms must hold.
+/// Selects objects by their labels. All terms must match.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Selector {
     /// `None` is the selector that matches nothing.
@@ -27,28 +27,28 @@ pub struct Selector {
 pub struct Requirement {
     /// The label's key.
     pub key: String,
-    /// What must be true of it.
+    /// The operator.
     pub operator: Operator,
     /// The values that the operator compares with, sorted.
     pub values: Vec<String>,
 }
 
-/// What must be true of a label.
+/// The operator of a label requirement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Operator {
-    /// `=`: the label is there and has the value.
+    /// `=`: the label exists and has the value.
     Equals,
     /// `==`: the same.
     DoubleEquals,
-    /// `!=`: the label is not there or has another value.
+    /// `!=`: the label is absent or has another value.
     NotEquals,
-    /// `in`: the label is there and has one of the values.
+    /// `in`: the label exists and has one of the values.
     In,
-    /// `notin`: the label is not there or has none of the values.
+    /// `notin`: the label is absent or has none of the values.
     NotIn,
-    /// The label is there.
+    /// The label exists.
     Exists,
-    /// The label is not there.
+    /// The label is absent.
     DoesNotExist,
     /// `>`: the label is a number above the value.
     GreaterThan,
@@ -56,7 +56,7 @@ pub enum Operator {
     LessThan,
 }
 
-/// Where labels are looked up.
+/// A set of labels to match against.
 pub trait Labels {
     /// The value of one label.
     fn lookup(&self, key: &str) -> Option<&str>;
@@ -104,7 +104,7 @@ impl Operator {
 // === impl Requirement ===
 
 impl Requirement {
-    /// A term, checked; paths in errors start at `path`.
+    /// Creates a validated term. Error paths start at `path`.
     pub fn new(key: &str, operator: Operator, values: Vec<String>, path: &Path) -> Result<Self, ErrorList> {
         let mut errors = ErrorList::new();
         errors.extend(label_key_error(key, &path.child("key")));
@@ -152,7 +152,7 @@ impl Requirement {
         if errors.is_empty() { Ok(Self { key: key.to_owned(), operator, values }) } else { Err(errors) }
     }
 
-    /// Whether it is true of these labels.
+    /// Whether these labels match.
     pub fn matches<L: Labels + ?Sized>(&self, labels: &L) -> bool {
         let found = labels.lookup(&self.key);
         let has_value = |value: &str| self.values.iter().any(|own| own == value);
@@ -213,12 +213,12 @@ impl Selector {
         Self { terms: Some(requirements) }
     }
 
-    /// Reads a selector as it stands in a URL or on a command line.
+    /// Parses a selector from a URL or a command line.
     pub fn parse(text: &str) -> Result<Self, Error> {
         parser::parse(text).map(Self::new)
     }
 
-    /// The selector of a map: every label equal. No map, or an empty one, matches everything.
+    /// A selector that requires every label in the map. An absent or empty map matches everything.
     pub fn from_map<'a>(labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> Self {
         let equal = |(key, value): (&String, &String)| Requirement {
             key: key.clone(),
@@ -260,12 +260,12 @@ impl Selector {
         self.terms.as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// The terms, sorted by key; none where nothing matches.
+    /// The terms, sorted by key; empty for the selector that matches nothing.
     pub fn requirements(&self) -> &[Requirement] {
         self.terms.as_deref().unwrap_or_default()
     }
 
-    /// The same with more terms.
+    /// Adds more terms.
     #[must_use]
     pub fn and(self, more: impl IntoIterator<Item = Requirement>) -> Self {
         match self.terms {

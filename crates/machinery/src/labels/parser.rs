@@ -58,7 +58,7 @@ fn is_space(b: u8) -> bool {
     matches!(b, b' ' | b'\t' | b'\r' | b'\n')
 }
 
-/// Upstream's scanner takes a NUL for the end of the text.
+/// Upstream's scanner treats NUL as the end of the text.
 fn scan(text: &str) -> Vec<(Token, String)> {
     let text = text.split('\0').next().unwrap_or_default();
     let bytes = text.as_bytes();
@@ -74,7 +74,7 @@ fn scan(text: &str) -> Vec<(Token, String)> {
         };
         let start = at;
         if is_special(first) {
-            // The longest run that is a symbol; what follows starts a new one.
+            // Take the longest run that forms a symbol; the rest starts a new one.
             at += 1;
             if bytes.get(at).copied().is_some_and(is_special) && symbol(&text[start..=at]).is_some() {
                 at += 1;
@@ -98,7 +98,7 @@ struct Parser {
 }
 
 impl Parser {
-    /// The next token, where a value may stand: `in` and `notin` are words there.
+    /// Peeks at the next token in a value position, where `in` and `notin` are identifiers.
     fn look(&self) -> (Token, &str) {
         match self.raw() {
             (Token::In | Token::NotIn, word) => (Token::Word, word),
@@ -228,7 +228,7 @@ impl Parser {
                     }
                 }
                 (Token::Comma, _) => {
-                    // An empty place between commas is the empty value.
+                    // Nothing between two commas means the empty value.
                     if words.is_empty() || matches!(self.look().0, Token::Close | Token::Comma) {
                         words.insert(String::new());
                     }

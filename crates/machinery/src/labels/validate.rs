@@ -6,14 +6,14 @@ use crate::field::{self, ErrorList};
 use crate::path::Path;
 use crate::{names, tree};
 
-/// What a check lets pass for the sake of objects that are stored already.
+/// Relaxations for objects that are already stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Values that no label can have.
+    /// Allows invalid label values.
     pub allow_invalid_label_value: bool,
 }
 
-/// What is wrong with a map of labels.
+/// Validates a map of labels.
 fn validate_labels(labels: Option<&Map<String, Value>>, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     for (key, value) in labels.into_iter().flatten() {
@@ -24,12 +24,12 @@ fn validate_labels(labels: Option<&Map<String, Value>>, path: &Path) -> ErrorLis
     errors
 }
 
-/// What is wrong with the key of a label.
+/// Validates a label key.
 fn validate_label_name(name: &str, path: &Path) -> ErrorList {
     names::is_qualified_name(name).into_iter().map(|wrong| field::invalid(path, name, wrong)).collect()
 }
 
-/// What is wrong with a `LabelSelector`; null is none and fine.
+/// Validates a `LabelSelector`. Null is valid.
 pub fn validate_selector(selector: &Value, options: Options, path: &Path) -> ErrorList {
     if selector.is_null() {
         return ErrorList::new();

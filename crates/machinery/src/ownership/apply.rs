@@ -13,24 +13,24 @@ use super::set::Element;
 use super::versions::{ConversionError, Effects, InUse, Versions};
 use crate::meta;
 
-/// Owns what was there before anybody applied.
+/// The manager of the fields that existed before the first apply.
 const BEFORE: &str = "before-first-apply";
 
 /// Why a configuration was not applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// It does not fit its type: what, and why.
+    /// It does not match its schema. Each entry is a path and a reason.
     Misfit(Vec<String>),
-    /// Others own what it sets to another value.
+    /// It changes fields that other managers own.
     Conflict(Vec<Conflict>),
-    /// The object can't be seen as a manager of another version sees it.
+    /// The object cannot be converted to another manager's version.
     Conversion(ConversionError),
 }
 
 /// A field that another manager owns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
-    /// The other manager, as it is named to people.
+    /// The other manager's display name.
     pub manager: String,
     /// The path of the field.
     pub field: String,
@@ -39,8 +39,8 @@ pub struct Conflict {
 // === impl Author ===
 
 impl Author<'_> {
-    /// Applies a configuration to `live`, an empty object where there is none: answers the object with its managers.
-    /// With `force` the fields that others own are taken over.
+    /// Applies a configuration to `live`, which is empty for a new object. Returns the object with its managed fields.
+    /// With `force`, conflicting fields are taken over.
     pub async fn apply(
         &self,
         versions: &impl Versions,
@@ -82,7 +82,7 @@ impl Author<'_> {
         Ok(new)
     }
 
-    /// Takes the managers out of an object. One of which nobody kept book gets one for all that it has.
+    /// Takes the managers out of an object. An untracked object gets one manager that owns all its fields.
     fn take_managers(&self, live: &mut Value) -> Vec<Manager> {
         let managers = managers::read(managers::take(live)).unwrap_or_default();
         if !managers.is_empty() || meta::uid(live).is_empty() {
@@ -92,7 +92,7 @@ impl Author<'_> {
         vec![Author { manager: BEFORE, ..*self }.manager(UPDATE, self.time(), all)]
     }
 
-    /// Refuses conflicts, but for those that kubectl has with its own client-side apply.
+    /// Rejects conflicts, except those between kubectl and its own client-side apply.
     fn refuse(&self, mut conflicts: Vec<Conflict>, live: &Value) -> Result<(), Refusal> {
         if self.manager == KUBECTL && !conflicts.is_empty() {
             let own = last_applied::unchanged(self.version, live);
@@ -103,7 +103,7 @@ impl Author<'_> {
     }
 }
 
-/// Takes from the managers what an apply changes or removes. What it changes are conflicts.
+/// Removes the fields that an apply changes or deletes from their managers. Returns the changed ones as conflicts.
 fn dispossess(managers: &mut [Manager], effects: &Effects<'_>) -> Vec<Conflict> {
     let mut conflicts = Vec::new();
     for manager in managers {

@@ -11,12 +11,12 @@ use super::set::{Element, Set};
 use super::versions::{Effects, InUse, Version, Versions};
 use crate::{meta, time};
 
-/// Who makes a create, update, patch or apply, and on what.
+/// The field manager and target of a create, update, patch or apply.
 #[derive(Debug, Clone, Copy)]
 pub struct Author<'a> {
     /// The version that the request was made in.
     pub version: &'a Version,
-    /// Who made it.
+    /// The field manager's name.
     pub manager: &'a str,
     /// The subresource it was made on; empty for the object itself.
     pub subresource: &'a str,
@@ -27,12 +27,12 @@ pub struct Author<'a> {
 // === impl Author ===
 
 impl Author<'_> {
-    /// Writes the managers of `new` into it. `old` is the object before; of a create, an empty one.
+    /// Sets the managed fields of `new`. `old` is the previous object, which is empty for a create.
     ///
-    /// An update never fails for its managers: where they can't be found, they stay those of `old`.
+    /// Field tracking never fails an update: if the managers cannot be computed, those of `old` are retained.
     pub async fn update(&self, versions: &impl Versions, old: &Value, new: &mut Value) {
         let mut managers = self.managers_before(old, managers::take(new));
-        // Nobody began to keep book of this object, so nobody goes on.
+        // Objects without managed fields remain untracked.
         if managers.is_empty() && !meta::uid(old).is_empty() {
             return;
         }
@@ -49,7 +49,7 @@ impl Author<'_> {
         managers::write(new, managers);
     }
 
-    /// Those that the request brought, else those of the object. One empty entry takes all away.
+    /// Returns the managers in the request, or else those of the object. A single empty entry resets them.
     fn managers_before(&self, old: &Value, brought: Vec<Value>) -> Vec<Manager> {
         let noted = meta::managed_fields(old);
         let is_asked = self.subresource.is_empty() && !brought.is_empty();
@@ -59,18 +59,19 @@ impl Author<'_> {
         {
             return Vec::new();
         }
-        // Mostly the request brings those of the object, and then nothing has to be copied.
+        // Usually the request carries the object's own managers, so nothing needs to be copied.
         let read = if is_asked || brought.as_slice() == noted { managers::read(brought) } else { None };
         read.unwrap_or_else(|| managers::of(old))
     }
 
-    /// Makes what an update changed the author's, and nobody else's.
+    /// Makes the author the sole owner of the fields that an update changed.
     fn take_over(&self, effects: Effects<'_>, managers: &mut Vec<Manager>) {
         let is_own = |manager: &Manager| self.is(manager, UPDATE) && manager.api_version == self.version.api_version;
         let own = managers.iter().position(is_own);
         for (index, manager) in managers.iter_mut().enumerate() {
             let effect = effects.on(manager);
-            // The author gets what it takes: whoever writes the same fields again has the same ones, and a new time.
+            // Skip the author's own entry: rewriting the same fields leaves its set unchanged and updates only its
+            // time.
             if own != Some(index) {
                 manager.fields.remove(&effect.taken);
             }
@@ -93,7 +94,7 @@ impl Author<'_> {
         time::format(self.now)
     }
 
-    /// Whether it is the author's entry for an operation, in whatever version.
+    /// Whether this is the author's entry for an operation, in any version.
     pub(super) fn is(&self, manager: &Manager, operation: &str) -> bool {
         manager.operation == operation && manager.name == self.manager && manager.subresource == self.subresource
     }
@@ -110,7 +111,7 @@ impl Author<'_> {
     }
 }
 
-/// What nobody owns.
+/// The fields that no manager owns.
 pub(super) static SYSTEM_FIELDS: LazyLock<Set> = LazyLock::new(|| {
     let mut set = Set::of(&[&["apiVersion"], &["kind"]]);
     for name in [

@@ -9,14 +9,14 @@ use super::typed::{Form, Typed};
 use crate::go;
 use crate::schema::Shape;
 
-/// What does not fit, each as `.path: why`, in the words of Kubernetes.
+/// Returns the schema violations as `.path: reason`, with Kubernetes' messages.
 pub(super) fn misfits(ty: Typed<'_>, value: &Value) -> Vec<String> {
     let mut found = Vec::new();
     check(ty, value, "", &mut found);
     found
 }
 
-/// Several things that do not fit as one text.
+/// Joins schema violations into one message.
 pub fn told(misfits: &[String]) -> String {
     match misfits {
         [only] => only.clone(),
@@ -80,7 +80,7 @@ fn check_items(ty: Typed<'_>, items: &[Value], path: &str, found: &mut Vec<Strin
     }
 }
 
-/// Whether each item of every list is known by something. Where one is not, nobody can keep book of the object.
+/// Whether every list item has an identity. Otherwise the object's fields cannot be tracked.
 pub(super) fn has_names(ty: Typed<'_>, value: &Value) -> bool {
     match value {
         Value::Object(fields) => {

@@ -6,32 +6,32 @@ use super::merge::group;
 use super::set::{Element, Set};
 use super::typed::{Form, Items, Typed};
 
-/// The fields that are new, that have another value, and that are gone.
+/// The added, modified and removed fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Comparison {
-    /// Not there before.
+    /// The added fields.
     pub(super) added: Set,
-    /// With another value.
+    /// The modified fields.
     pub(super) modified: Set,
-    /// No longer there.
+    /// The removed fields.
     pub(super) removed: Set,
 }
 
-/// Compares two objects of a type. Fields of `ignored`, and what lies below them, are left out.
+/// Compares two objects of a type, skipping the fields in `ignored` and their descendants.
 pub(super) fn compare(ty: Typed<'_>, old: &Value, new: &Value, ignored: [&Set; 2]) -> Comparison {
     let mut out = Comparison::default();
     out.children(ty, Some(old), Some(new), Ignored(ignored.map(Some)));
     out
 }
 
-/// What is ignored below a field.
+/// The ignored paths below a field.
 #[derive(Debug, Clone, Copy)]
 struct Ignored<'a>([Option<&'a Set>; 2]);
 
 // === impl Comparison ===
 
 impl Comparison {
-    /// Two values of one element that differ; at least one is there.
+    /// Compares two differing values of one element. At least one is present.
     fn visit(
         &mut self,
         element: &Element,
@@ -51,7 +51,7 @@ impl Comparison {
         self.added.put(element, added, below.added);
     }
 
-    /// Answers whether the whole is a leaf: it is owned with all that is in it, or both sides are empty.
+    /// Compares the children. Returns whether the value is a leaf: it is atomic, or both sides are empty.
     fn children(&mut self, ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>, ignored: Ignored<'_>) -> bool {
         match ty.form() {
             Form::Whole => true,
@@ -61,7 +61,7 @@ impl Comparison {
     }
 
     fn fields(&mut self, ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>, ignored: Ignored<'_>) -> bool {
-        // Where any value may stand, a map and something else take each other's place.
+        // In an untyped field, a map and a non-map replace each other.
         let is_replaced = old.into_iter().chain(new).any(|side| !side.is_object() && !side.is_null());
         let empty = Map::new();
         let (old, new) = (old.and_then(Value::as_object), new.and_then(Value::as_object));
@@ -98,7 +98,7 @@ impl Comparison {
             let mut visit = |old, new| self.visit(element, list.of, old, new, ignored);
             match (before, after) {
                 ([] | [_], [] | [_]) => visit(before.first().copied(), after.first().copied()),
-                // Items that stand more than once are one thing.
+                // Duplicate items are treated as one.
                 ([_, _, ..], [_, _, ..]) => _ = self.modified.members.insert(element.clone()),
                 (_, [] | [_]) => {
                     if let Some(first) = after.first() {

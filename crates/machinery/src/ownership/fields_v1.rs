@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::set::{Element, Set};
 
-/// Writes a set: `{"f:spec":{"f:replicas":{}}}`. A path that is a member and leads on holds a dot.
+/// Serializes a set: `{"f:spec":{"f:replicas":{}}}`. A member that also has children is marked with a dot.
 pub(super) fn write(set: &Set) -> Value {
     let mut map = Map::new();
     for element in set.members.iter().filter(|element| set.children.get(*element).is_none_or(Set::is_empty)) {
@@ -23,7 +23,7 @@ pub(super) fn write(set: &Set) -> Value {
     Value::Object(map)
 }
 
-/// Reads a set; `None` if it is none.
+/// Parses a set. Returns `None` if it is malformed.
 pub(super) fn read(value: &Value) -> Option<Set> {
     let mut set = Set::default();
     for (key, below) in value.as_object()? {
@@ -42,12 +42,12 @@ pub(super) fn read(value: &Value) -> Option<Set> {
     Some(set)
 }
 
-/// Whether a set is written just as [`write`] writes it, so that it need not be read to be written again.
+/// Whether a set is in the canonical form that [`write`] produces, so that it can be reused without parsing.
 pub(super) fn is_settled(fields: &Value) -> bool {
     fields.as_object().is_some_and(|fields| fields.iter().all(|(key, below)| is_step(key) && is_branch(below)))
 }
 
-/// Whether this lies below a step of such a set.
+/// Whether this is a valid subtree of a canonical set.
 fn is_branch(below: &Value) -> bool {
     let Some(inner) = below.as_object() else { return false };
     let is_dotted_well = |dot: &Value| inner.len() > 1 && dot.as_object().is_some_and(Map::is_empty);
@@ -59,21 +59,21 @@ fn is_step(key: &str) -> bool {
     key.starts_with("f:") || element(key).is_some_and(|element| name(&element) == key)
 }
 
-/// Whether a settled set has all paths of another one.
+/// Whether a canonical set contains all paths of `set`.
 pub(super) fn holds(fields: &Value, set: &Set) -> bool {
     let at = |element: &Element| fields.get(name(element));
     set.members.iter().all(|element| at(element).is_some_and(ends))
         && set.children.iter().all(|(element, below)| at(element).map_or(below.is_empty(), |inner| holds(inner, below)))
 }
 
-/// Whether a settled set has any path of another one.
+/// Whether a canonical set contains any path of `set`.
 pub(super) fn meets(fields: &Value, set: &Set) -> bool {
     let at = |element: &Element| fields.get(name(element));
     set.members.iter().any(|element| at(element).is_some_and(ends))
         || set.children.iter().any(|(element, below)| at(element).is_some_and(|inner| meets(inner, below)))
 }
 
-/// Whether a path ends where this lies below it.
+/// Whether the path with this subtree is itself a member.
 fn ends(below: &Value) -> bool {
     below.as_object().is_some_and(|inner| inner.is_empty() || inner.contains_key("."))
 }

@@ -12,12 +12,12 @@ use crate::{go, meta, tree};
 
 /// The manager of `kubectl apply --server-side`.
 pub(super) const KUBECTL: &str = "kubectl";
-/// Where `kubectl apply` keeps what it applied.
+/// The annotation in which `kubectl apply` stores the applied configuration.
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// All annotations together are no longer than that, in bytes.
+/// The maximum total size of annotations, in bytes.
 const MAX_ANNOTATIONS: usize = 256 << 10;
 
-/// The paths of the fields that `kubectl apply` set, and that are still as it left them.
+/// The paths of the fields that `kubectl apply` set and that have not changed since.
 pub(super) fn unchanged(version: &Version, live: &Value) -> HashSet<String> {
     let fits = |last: &Value| last["apiVersion"] == version.api_version && misfits(version.root(), last).is_empty();
     let last = meta::annotation(live, ANNOTATION).and_then(|last| deep::from_slice::<Value>(last.as_bytes()).ok());
@@ -29,7 +29,7 @@ pub(super) fn unchanged(version: &Version, live: &Value) -> HashSet<String> {
     fields.paths().into_iter().collect()
 }
 
-/// Brings what `kubectl apply` would compare with up to date, where it was used before.
+/// Updates the last-applied annotation if the object has one.
 pub(super) fn note(applied: &mut Value, config: &Value) {
     if meta::annotation(applied, ANNOTATION).is_none_or(str::is_empty) {
         return;

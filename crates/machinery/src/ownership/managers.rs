@@ -1,4 +1,4 @@
-//! The managers of an object as its metadata lists them.
+//! Reads and writes the entries of `metadata.managedFields`.
 
 use serde_json::{Map, Value, json};
 
@@ -7,16 +7,16 @@ use super::owned::Owned;
 use crate::go::quote;
 use crate::{meta, tree};
 
-/// More managers that update are folded into one.
+/// Update managers beyond this number are merged into one.
 const MAX_UPDATERS: usize = 10;
-/// The manager they are folded into.
+/// The manager that they are merged into.
 const ANCIENT: &str = "ancient-changes";
-/// What a manager does that applies.
+/// The operation of a manager that uses server-side apply.
 pub(super) const APPLY: &str = "Apply";
-/// What every other one does.
+/// The operation of every other manager.
 pub(super) const UPDATE: &str = "Update";
 
-/// One manager and what it owns.
+/// A manager and its fields.
 #[derive(Debug, Clone)]
 pub(super) struct Manager {
     pub(super) name: String,
@@ -27,7 +27,7 @@ pub(super) struct Manager {
     pub(super) fields: Owned,
 }
 
-/// Folds the oldest managers that update into one for each version, until they are few enough.
+/// Merges the oldest update managers into one per version, until they are within the limit.
 pub(super) fn cap(managers: &mut Vec<Manager>) {
     managers.retain(|manager| !manager.fields.is_empty());
     let mut excess = managers.iter().filter(|manager| manager.operation == UPDATE).count().saturating_sub(MAX_UPDATERS);
@@ -51,7 +51,7 @@ pub(super) fn cap(managers: &mut Vec<Manager>) {
     }
 }
 
-/// Those that apply come first, then the older, then by name.
+/// Sorts apply managers first, then by time, then by name.
 fn sort(managers: &mut [Manager]) {
     fn place(m: &Manager) -> (bool, &str, &str, &str, &str) {
         (m.operation != APPLY, &m.time, &m.name, &m.api_version, &m.subresource)
@@ -59,18 +59,18 @@ fn sort(managers: &mut [Manager]) {
     managers.sort_by(|a, b| place(a).cmp(&place(b)));
 }
 
-/// The managers that metadata list; None if they list something else.
+/// Parses `managedFields` entries. Returns `None` if they are malformed.
 pub(super) fn read(entries: Vec<Value>) -> Option<Vec<Manager>> {
     let fits = entries.iter().enumerate().all(|(index, entry)| check(index, entry).is_ok());
     if fits { entries.into_iter().map(Manager::read).collect() } else { None }
 }
 
-/// Those of an object; none if it lists something else.
+/// An object's managers; empty if they are malformed.
 pub(super) fn of(object: &Value) -> Vec<Manager> {
     read(meta::managed_fields(object).to_vec()).unwrap_or_default()
 }
 
-/// Why `managedFields` are no list of managers, in upstream's words.
+/// Validates `managedFields`, with upstream's messages.
 pub fn check_managers(entries: &[Value]) -> Result<(), String> {
     entries.iter().enumerate().try_for_each(|(index, entry)| {
         check(index, entry)?;
@@ -82,7 +82,7 @@ pub fn check_managers(entries: &[Value]) -> Result<(), String> {
     })
 }
 
-/// Why an entry is no manager, whatever its fields are.
+/// Validates an entry, except for its field set.
 fn check(index: usize, entry: &Value) -> Result<(), String> {
     if !matches!(tree::text(entry, &["operation"]), APPLY | UPDATE) {
         return Err("operation must be `Apply` or `Update`".to_owned());
@@ -105,7 +105,7 @@ pub(super) fn take(object: &mut Value) -> Vec<Value> {
     }
 }
 
-/// Puts those that own something into an object's metadata, in their order.
+/// Writes the managers that own any fields into an object's metadata, sorted.
 pub(super) fn write(object: &mut Value, mut managers: Vec<Manager>) {
     managers.retain(|manager| !manager.fields.is_empty());
     sort(&mut managers);
@@ -121,7 +121,7 @@ pub(super) fn write(object: &mut Value, mut managers: Vec<Manager>) {
 // === impl Manager ===
 
 impl Manager {
-    /// From an entry that [`check`] has nothing against; None if its fields are no set.
+    /// Parses an entry that passed [`check`]. Returns `None` if its field set is malformed.
     fn read(mut entry: Value) -> Option<Self> {
         let mut take = |key: &str| entry.get_mut(key).map(Value::take).unwrap_or_default();
         let fields = Owned::read(take("fieldsV1"))?;
@@ -139,7 +139,7 @@ impl Manager {
         })
     }
 
-    /// As it is named to whoever gets into its way.
+    /// The manager's name in conflict messages.
     pub(super) fn told(&self) -> String {
         let mut told = format!("{:?}", self.name);
         if !self.subresource.is_empty() {
@@ -170,7 +170,7 @@ impl Manager {
     }
 }
 
-/// Whether two objects differ in nothing but the times of their managers.
+/// Whether two objects differ only in their managers' timestamps.
 pub fn same_but_times(one: &Value, other: &Value) -> bool {
     let entries = || meta::managed_fields(one).iter().zip(meta::managed_fields(other));
     let metadata = |object| tree::map(object, &["metadata"]);
@@ -180,7 +180,7 @@ pub fn same_but_times(one: &Value, other: &Value) -> bool {
         && entries().all(|(one, other)| alike(one.as_object(), other.as_object(), "time"))
 }
 
-/// Whether two maps are equal but for one key.
+/// Whether two maps are equal except for one key.
 fn alike(one: Option<&Map<String, Value>>, other: Option<&Map<String, Value>>, but: &str) -> bool {
     let other = other.into_iter().flatten().filter(|(key, _)| *key != but);
     one.into_iter().flatten().filter(|(key, _)| *key != but).eq(other)

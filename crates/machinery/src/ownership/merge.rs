@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::set::{Element, Set};
 use super::typed::{Form, Items, Typed};
 
-/// The paths of a value's fields, down to what is owned as a whole.
+/// The paths of a value's fields, down to its atomic values.
 pub(super) fn field_set(ty: Typed<'_>, value: &Value) -> Set {
     let mut set = Set::default();
     match (ty.form(), value) {
@@ -23,7 +23,7 @@ pub(super) fn field_set(ty: Typed<'_>, value: &Value) -> Set {
             for (element, items) in group(items, list) {
                 let below = match items.as_slice() {
                     [item] => field_set(list.of, item),
-                    // Items that stand more than once are one thing.
+                    // Duplicate items are treated as one.
                     _ => Set::default(),
                 };
                 set.put(&element, true, below);
@@ -34,7 +34,7 @@ pub(super) fn field_set(ty: Typed<'_>, value: &Value) -> Set {
     set
 }
 
-/// Whether nothing below a value has an owner of its own.
+/// Whether nothing inside a value can be owned separately.
 fn is_leaf(ty: Typed<'_>, value: &Value) -> bool {
     match ty.form() {
         Form::Whole => true,
@@ -43,7 +43,7 @@ fn is_leaf(ty: Typed<'_>, value: &Value) -> bool {
     }
 }
 
-/// A list's items by what they are known by. What has no identity is left out.
+/// Groups a list's items by identity. Items without one are skipped.
 pub(super) fn group<'v>(items: &'v [Value], list: Items<'_>) -> BTreeMap<Element, Vec<&'v Value>> {
     let mut grouped: BTreeMap<Element, Vec<&Value>> = BTreeMap::new();
     for item in items {
@@ -54,11 +54,11 @@ pub(super) fn group<'v>(items: &'v [Value], list: Items<'_>) -> BTreeMap<Element
     grouped
 }
 
-/// `old` with everything that `new` says. None: nothing is left.
+/// Merges `new` into `old`. Returns `None` if nothing is left.
 pub(super) fn merge(ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
     match ty.form() {
         Form::Whole => new.or(old).cloned(),
-        // What is no map takes the place of one; but null, like an empty map, says nothing of what is in it.
+        // A non-map replaces a map. Null, like an empty map, leaves its contents unchanged.
         Form::Fields if new.is_some_and(|new| !new.is_object() && !new.is_null()) => new.cloned(),
         Form::Fields => merge_fields(ty, old, new),
         Form::Items(list) => merge_items(list, old, new),
@@ -87,7 +87,7 @@ fn merge_fields(ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>) -> Opti
     (!merged.is_empty()).then_some(Value::Object(merged))
 }
 
-/// Where the elements of a list stand: the first place of each, and how often it does.
+/// The first index and the count of each element in a list.
 fn places<'e>(items: &'e [(Element, &Value)]) -> HashMap<&'e Element, (usize, usize)> {
     let mut places = HashMap::with_capacity(items.len());
     for (at, (element, _)) in items.iter().enumerate() {
@@ -96,7 +96,7 @@ fn places<'e>(items: &'e [(Element, &Value)]) -> HashMap<&'e Element, (usize, us
     places
 }
 
-/// Items keep the order of `new`; those that only `old` has stay where they are between the others.
+/// Items keep the order of `new`. Those only in `old` keep their positions relative to the others.
 fn merge_items(list: Items<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
     fn known<'v>(side: Option<&'v Value>, list: Items<'_>) -> Vec<(Element, &'v Value)> {
         let items = side.and_then(Value::as_array).into_iter().flatten();
@@ -108,7 +108,7 @@ fn merge_items(list: Items<'_>, old: Option<&Value>, new: Option<&Value>) -> Opt
     }
     let (before, after) = (known(old, list), known(new, list));
     let (in_before, in_after) = (places(&before), places(&after));
-    // Of what stands more than once nobody can say which one is changed.
+    // With duplicate items, it is ambiguous which one is being changed.
     let old_of = |element: &Element| match in_before.get(element) {
         Some((at, 1)) => Some(before[*at].1),
         _ => None,
@@ -124,7 +124,7 @@ fn merge_items(list: Items<'_>, old: Option<&Value>, new: Option<&Value>) -> Opt
                 shared.next();
                 (left, right) = (left + 1, right + 1);
             }
-            // It stands elsewhere now, and another one is next.
+            // This item has moved, and another comes next.
             (Some((one, _)), Some(_))
                 if in_after.contains_key(one) && shared.peek().is_some_and(|next| *next != one) =>
             {
@@ -148,7 +148,7 @@ fn merge_items(list: Items<'_>, old: Option<&Value>, new: Option<&Value>) -> Opt
     (!merged.is_empty()).then_some(Value::Array(merged))
 }
 
-/// A value without some of its fields. A list or map that loses all becomes null.
+/// Removes fields from a value. A list or map that loses everything becomes null.
 pub(super) fn without(ty: Typed<'_>, value: &Value, gone: &Set) -> Value {
     if gone.is_empty() {
         return value.clone();
@@ -186,7 +186,7 @@ pub(super) fn without(ty: Typed<'_>, value: &Value, gone: &Set) -> Value {
     }
 }
 
-/// The set with every field that leads on to others in it: whoever owns a part keeps the object around it.
+/// Adds every parent field to the set, since owning a part retains the enclosing object.
 pub(super) fn with_fields(ty: Typed<'_>, set: &Set) -> Set {
     let mut out = Set { members: set.members.clone(), ..Set::default() };
     for (element, below) in &set.children {

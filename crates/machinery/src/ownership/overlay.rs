@@ -8,20 +8,20 @@ use super::set::Element;
 use super::typed::{Form, Typed};
 use crate::schema::{Schema, Shape, TypeId};
 
-/// Why a configuration was not put over an object, in the words of Kubernetes.
+/// Why a configuration could not be merged, with Kubernetes' messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// It does not fit its type: what, and why.
+    /// It does not match its schema. Each entry is a path and a reason.
     #[error("failed to convert patch object to typed object: {}", told(.0))]
     Misfit(Vec<String>),
-    /// It names parts of what is owned as a whole: by these paths.
+    /// It sets parts of the atomic values at these paths.
     #[error("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}", .0.join(", "))]
     Atomic(Vec<String>),
 }
 
-/// `object` with everything that `config` says, merged as server-side apply does. Its managers stay as they are.
+/// Merges `config` into `object` as server-side apply does, without changing the managers.
 ///
-/// A list, map or object that is owned as a whole is refused, because what `config` does not name of it would be lost.
+/// Atomic lists, maps and objects are rejected, because the parts that `config` omits would be lost.
 pub fn overlay(schema: &Schema, ty: TypeId, object: &Value, config: &Value) -> Result<Value, Unfit> {
     let ty = Typed::new(schema, ty);
     let misfits = misfits(ty, config);
@@ -36,7 +36,7 @@ pub fn overlay(schema: &Schema, ty: TypeId, object: &Value, config: &Value) -> R
     Ok(merge(ty, Some(object), Some(config)).unwrap_or_default())
 }
 
-/// The lists, maps and objects in `value` that are owned as a whole.
+/// Collects the paths of the atomic lists, maps and objects in `value`.
 fn find_atomic(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
     let is_whole = matches!(ty.form(), Form::Whole);
     match value {
@@ -44,7 +44,7 @@ fn find_atomic(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>
             if is_whole {
                 found.push(path.to_owned());
             }
-            // Keys of a map are no fields, and nobody looks below them.
+            // Map keys are not fields, so their values are not searched.
             for (name, value) in fields.iter().filter(|(name, _)| ty.declares(name)) {
                 if let Some(child) = ty.child(name) {
                     find_atomic(child, value, &format!("{path}{}", Element::field(name)), found);

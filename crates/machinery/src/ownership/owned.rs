@@ -11,16 +11,16 @@ use super::{fields_v1, reconcile};
 /// The fields of a manager.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Owned {
-    /// As metadata list them, and as they would be written again. Null is none.
+    /// The serialized set, in canonical form. Null means empty.
     printed: Value,
-    /// Taken apart: from then on this counts.
+    /// The parsed set, which takes precedence once present.
     set: Option<Set>,
 }
 
 // === impl Owned ===
 
 impl Owned {
-    /// From metadata; None if it is no set of fields.
+    /// Reads a `FieldsV1` value. Returns `None` if it is malformed.
     pub(super) fn read(fields: Value) -> Option<Self> {
         if fields.is_null() || fields_v1::is_settled(&fields) {
             return Some(Self { printed: fields, set: None });
@@ -28,7 +28,7 @@ impl Owned {
         fields_v1::read(&fields).map(Self::from)
     }
 
-    /// As metadata list them.
+    /// Serializes as `FieldsV1`.
     pub(super) fn write(self) -> Value {
         match self.set {
             Some(set) => fields_v1::write(&set),
@@ -36,7 +36,7 @@ impl Owned {
         }
     }
 
-    /// Whether there is none.
+    /// Whether there are no fields.
     pub(super) fn is_empty(&self) -> bool {
         match &self.set {
             Some(set) => set.is_empty(),
@@ -52,7 +52,7 @@ impl Owned {
         }
     }
 
-    /// The same, and nothing else.
+    /// Converts into the set.
     pub(super) fn into_set(mut self) -> Set {
         std::mem::take(self.open())
     }
@@ -76,7 +76,7 @@ impl Owned {
         if self.meets(other) { self.set().intersection(other) } else { Set::default() }
     }
 
-    /// Fits the fields to the type as it is now.
+    /// Reconciles the fields with the current schema.
     pub(super) fn reconcile(&mut self, ty: Typed<'_>) {
         if self.set.is_some() || reconcile::is_outdated(ty, &self.printed) {
             reconcile::reconcile(ty, self.open());

@@ -14,7 +14,7 @@ use super::versions::{ConversionError, InUse, Version, Versions};
 /// The pruning of one apply.
 pub(super) struct Pruning<'a, V> {
     pub(super) versions: &'a InUse<'a, V>,
-    /// The entry of the manager's last apply.
+    /// The fields that it applies now.
     pub(super) last: &'a Manager,
     /// What it applies now.
     pub(super) applied: &'a Set,
@@ -23,7 +23,8 @@ pub(super) struct Pruning<'a, V> {
 }
 
 impl<V: Versions> Pruning<'_, V> {
-    /// Takes away all that was applied last, in the version it was applied in; then the managers of each version get theirs back.
+    /// Removes everything that was last applied, in the version it was applied in, and then restores the fields that
+    /// each version's managers own.
     pub(super) async fn prune(&self, merged: Value) -> Result<Value, ConversionError> {
         let versions = self.versions;
         let (own, version) = (versions.own, versions.with_paths_of(self.last));
@@ -32,7 +33,7 @@ impl<V: Versions> Pruning<'_, V> {
         let (all, last) = (paths(ty, &whole), with_fields(ty, &self.last.fields.set()));
 
         let mut pruned = self.with_owned(version, &whole, all.clone(), &without(ty, &whole, &last));
-        // What nobody owns, as a default, is not the manager's to take away.
+        // The manager must not remove unowned fields, such as defaults.
         let at_stake = all.intersection(&last);
         let mut gone = missing(ty, at_stake.clone(), &pruned);
         for other in versions.unlike(version) {
@@ -51,7 +52,7 @@ impl<V: Versions> Pruning<'_, V> {
         Ok(versions.convert(Cow::Owned(without(ty, &whole, &gone)), version, own).await?.into_owned())
     }
 
-    /// A part of `whole`, whose paths are `all`, with what the managers of its version own.
+    /// Restores to `part` the fields of `whole` that this version's managers own. `all` holds the paths of `whole`.
     fn with_owned(&self, version: &Version, whole: &Value, all: Set, part: &Value) -> Value {
         let ty = version.root();
         let mut unowned = missing(ty, all, part);
@@ -63,18 +64,18 @@ impl<V: Versions> Pruning<'_, V> {
                 unowned.remove(&with_fields(ty, &other.fields.set()));
             }
         }
-        // Who converts the part has to know which object it is.
+        // The converter needs to identify the object.
         unowned.remove(&with_fields(ty, &SYSTEM_FIELDS));
         without(ty, whole, &unowned)
     }
 }
 
-/// The paths of an object's fields, and of those that lead to them.
+/// The paths of an object's fields, including their parents.
 fn paths(ty: Typed<'_>, object: &Value) -> Set {
     with_fields(ty, &field_set(ty, object))
 }
 
-/// Those of some paths that an object does not have.
+/// The paths in `some` that the object lacks.
 fn missing(ty: Typed<'_>, mut some: Set, object: &Value) -> Set {
     some.remove(&paths(ty, object));
     some

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::set::{Element, Set};
 use super::typed::Typed;
 
-/// Whether a set, as `FieldsV1`, has paths that lead into something atomic.
+/// Whether a `FieldsV1` set has paths inside an atomic value.
 pub(super) fn is_outdated(ty: Typed<'_>, fields: &Value) -> bool {
     fields.as_object().into_iter().flatten().any(|(step, below)| {
         let child = || step.strip_prefix("f:").map_or_else(|| ty.item(), |name| ty.child(name));
@@ -15,7 +15,7 @@ pub(super) fn is_outdated(ty: Typed<'_>, fields: &Value) -> bool {
     })
 }
 
-/// Ends such paths at what is atomic.
+/// Truncates such paths at the atomic value.
 pub(super) fn reconcile(ty: Typed<'_>, set: &mut Set) {
     set.children.retain(|element, below| {
         let child = match element {

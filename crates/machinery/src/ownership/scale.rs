@@ -8,7 +8,7 @@ use super::managers::{self, Manager};
 use super::set::Set;
 use crate::meta;
 
-/// Gives a Scale the managers of its object's replicas.
+/// Copies the managers of an object's replicas to its Scale.
 pub fn to_subresource(object: &Value, scale: &mut Value, replicas: impl Fn(&str) -> Set) {
     let mut owners = managers::of(object);
     owners.retain(|manager| owns(manager, &replicas(&manager.api_version)));
@@ -19,7 +19,7 @@ pub fn to_subresource(object: &Value, scale: &mut Value, replicas: impl Fn(&str)
     managers::write(scale, owners);
 }
 
-/// Gives an object's replicas to the managers of those of its Scale, and to nobody else.
+/// Makes the managers of a Scale's replicas the only owners of the object's replicas.
 pub fn to_parent(scale: &Value, object: &mut Value, replicas: impl Fn(&str) -> Set) {
     let mut owners = managers::of(scale);
     owners.retain(|manager| owns(manager, &in_scale()));
@@ -35,7 +35,7 @@ pub fn to_parent(scale: &Value, object: &mut Value, replicas: impl Fn(&str) -> S
     all.extend(owners.into_iter().map(|owner| Manager {
         api_version: api_version.to_owned(),
         fields: replicas(api_version).into(),
-        // Upstream notes none.
+        // Upstream records no time.
         time: String::new(),
         ..owner
     }));

@@ -8,20 +8,20 @@ use std::fmt;
 pub enum Element {
     /// A field of an object, or a key of a map.
     Field(String),
-    /// An item of a list, known by the values of its keys: the keys and their values as JSON, sorted.
+    /// A list item identified by its keys: the sorted keys and their values as JSON.
     Key(Vec<(String, String)>),
     /// An item of a set, by its value as JSON.
     Value(String),
-    /// An item of a list, by its place.
+    /// A list item identified by its index.
     Index(usize),
 }
 
-/// A set of field paths. A path may be a member and lead to others.
+/// A set of field paths. A path may be a member and also have children.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Set {
     /// The paths that end here.
     pub members: BTreeSet<Element>,
-    /// The paths that go on.
+    /// The paths that continue.
     pub children: BTreeMap<Element, Set>,
 }
 
@@ -35,7 +35,7 @@ impl Element {
 }
 
 impl fmt::Display for Element {
-    /// As Kubernetes writes a step of a path: `.spec`, `[name="a"]`, `[="a"]`, `[0]`.
+    /// Formats a path element as Kubernetes does: `.spec`, `[name="a"]`, `[="a"]`, `[0]`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Field(name) => write!(out, ".{name}"),
@@ -70,7 +70,7 @@ impl Set {
         }
     }
 
-    /// Adds an element: whether its path ends here, and what lies below.
+    /// Adds an element, given whether it is a member and its children.
     pub(super) fn put(&mut self, element: &Element, is_member: bool, below: Self) {
         if !below.is_empty() {
             self.children.insert(element.clone(), below);
@@ -120,7 +120,7 @@ impl Set {
         }
     }
 
-    /// The paths that neither are in the other nor lie below one that is.
+    /// Removes the paths of `other` and their descendants.
     #[must_use]
     pub fn without_trees(&self, other: &Self) -> Self {
         let keep = |(element, set): (&Element, &Self)| {
@@ -136,7 +136,7 @@ impl Set {
         }
     }
 
-    /// All paths as Kubernetes writes them, those that end early first.
+    /// All paths in Kubernetes' notation, with members before children.
     pub fn paths(&self) -> Vec<String> {
         let below = |(element, set): (&Element, &Self)| {
             set.paths().into_iter().map(|path| format!("{element}{path}")).collect::<Vec<_>>()

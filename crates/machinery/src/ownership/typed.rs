@@ -5,12 +5,12 @@ use serde_json::Value;
 use super::set::Element;
 use crate::schema::{ListKind, Object, Schema, Shape, TypeId};
 
-/// The type of a value where it stands.
+/// The type of a value in its context.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Typed<'a> {
     schema: &'a Schema,
     ty: TypeId,
-    /// Whether it is owned as a whole, if the field that it is in says so.
+    /// Whether it is atomic, if the enclosing field specifies that.
     atomic: Option<bool>,
 }
 
@@ -25,7 +25,7 @@ pub(super) enum Form<'a> {
     Items(Items<'a>),
 }
 
-/// A list whose items are known by what they hold.
+/// A list whose items are identified by their contents.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Items<'a> {
     /// The type of an item.
@@ -60,12 +60,12 @@ impl<'a> Typed<'a> {
         }
     }
 
-    /// Whether it is a list, map or object that is owned as a whole.
+    /// Whether it is an atomic list, map or object.
     pub(super) fn is_atomic(self) -> bool {
         matches!((self.form(), self.shape()), (Form::Whole, Shape::List { .. } | Shape::Map { .. } | Shape::Object(_)))
     }
 
-    /// The type of what lies under a name: a field of an object, or a value of a map.
+    /// The type of an object's field or a map's value.
     pub(super) fn child(self, name: &str) -> Option<Self> {
         match self.shape() {
             Shape::Object(object) => match object.field(name) {
@@ -86,7 +86,7 @@ impl<'a> Typed<'a> {
         }
     }
 
-    /// Whether an object's type names this field: keys of a map are free.
+    /// Whether the object's type declares this field. Map keys are not declared.
     pub(super) fn declares(self, name: &str) -> bool {
         self.schema.field(self.ty, name).is_some()
     }
@@ -99,7 +99,7 @@ impl<'a> Typed<'a> {
 // === impl Items ===
 
 impl Items<'_> {
-    /// What an item is known by, or why it has no identity.
+    /// Returns an item's identity, or why it has none.
     pub(super) fn element(&self, item: &Value) -> Result<Element, String> {
         match self.kind {
             ListKind::Map(keys) => self.keyed(item, keys),
@@ -112,7 +112,7 @@ impl Items<'_> {
         }
     }
 
-    /// Whether [`Self::element`] has an answer.
+    /// Whether [`Self::element`] succeeds.
     pub(super) fn knows(&self, item: &Value) -> bool {
         match (self.kind, item) {
             (ListKind::Map(keys), Value::Object(fields)) => {

@@ -25,21 +25,21 @@ pub struct Version {
     pub schema: Arc<Schema>,
     /// The type of the object.
     pub ty: TypeId,
-    /// Whether the schema may have been another one when a manager wrote, as that of a custom resource.
+    /// Whether the schema may have changed since a manager wrote, as with custom resources.
     pub evolves: bool,
-    /// What the write does not change, whatever it says.
+    /// The fields that the write cannot change.
     pub ignored: Set,
 }
 
-/// The other versions of a kind. They are asked only about an object that has a manager of another version.
+/// The other versions of a kind. They are consulted only if an object has a manager in another version.
 pub trait Versions: Sync {
-    /// The version of that name; None if the kind has it no more.
+    /// Looks up a version. Returns `None` if the kind no longer has it.
     fn find(&self, api_version: &str) -> Option<Version>;
 
-    /// Whether a field has the same path in all of them, so that nothing has to be converted.
+    /// Whether fields have the same paths in all versions, so that no conversion is needed.
     fn share_paths(&self) -> bool;
 
-    /// An object, or a part of one, in another version.
+    /// Converts a full or partial object to another version.
     fn convert(
         &self,
         object: Value,
@@ -53,7 +53,7 @@ pub trait Versions: Sync {
 #[error("{0}")]
 pub struct ConversionError(pub String);
 
-/// The [`Versions`] of a kind that has no other.
+/// The [`Versions`] of a kind with a single version.
 #[derive(Debug, Clone, Copy)]
 pub struct OneVersion;
 
@@ -64,15 +64,15 @@ pub(super) struct InUse<'a, V> {
     versions: &'a V,
 }
 
-/// What a write does to the fields of one version.
+/// A write's effect on the fields of one version.
 pub(super) struct Effect {
-    /// They are new, or have another value.
+    /// The added or modified fields.
     pub(super) taken: Set,
-    /// They are gone.
+    /// The removed fields.
     pub(super) removed: Set,
 }
 
-/// What it does to those of each version in use.
+/// A write's effect in each version in use.
 pub(super) struct Effects<'a> {
     pub(super) own: Effect,
     others: Vec<(&'a str, Effect)>,
@@ -81,7 +81,7 @@ pub(super) struct Effects<'a> {
 // === impl Version ===
 
 impl Version {
-    /// The object in which nothing is set.
+    /// An empty object.
     pub fn empty(&self) -> Value {
         zero::zero(&self.schema, self.ty)
     }
@@ -141,7 +141,7 @@ impl<'a, V: Versions> InUse<'a, V> {
         self.all().find(|version| version.api_version == manager.api_version)
     }
 
-    /// A version that has a manager's paths; if it can be, the write's own.
+    /// Returns a version with the manager's paths, preferring the write's own.
     pub(super) fn with_paths_of(&self, manager: &Manager) -> &Version {
         self.of(manager).filter(|_| !self.versions.share_paths()).unwrap_or(self.own)
     }
@@ -155,7 +155,7 @@ impl<'a, V: Versions> InUse<'a, V> {
         one.api_version == other.api_version || self.versions.share_paths()
     }
 
-    /// An object with the paths of another version.
+    /// Converts an object to the paths of another version.
     pub(super) async fn convert<'v>(
         &self,
         object: Cow<'v, Value>,
@@ -165,11 +165,11 @@ impl<'a, V: Versions> InUse<'a, V> {
         if self.are_alike(from, to) {
             return Ok(object);
         }
-        // Boxed, so that the many writes that convert nothing carry no room for it.
+        // Boxed, to keep the future small for the many writes that convert nothing.
         Box::pin(self.versions.convert(object.into_owned(), &from.api_version, &to.api_version)).await.map(Cow::Owned)
     }
 
-    /// What the write does that makes `new` of `old`. Both are of its own version.
+    /// The effects of changing `old` into `new`, both in the write's version.
     pub(super) async fn effects(&self, old: &Value, new: &Value) -> Result<Effects<'_>, ConversionError> {
         let mut others = Vec::new();
         for version in &self.others {

@@ -7,22 +7,22 @@ use crate::codec::KEPT_DEPTH;
 use crate::codec::json::kind_of;
 use crate::go::quote;
 
-/// A patch of more operations is not taken.
+/// The maximum number of operations in a patch.
 const MAX_OPERATIONS: usize = 10_000;
-/// All `copy` operations of a patch together may not copy more bytes.
+/// The maximum number of bytes that a patch's `copy` operations may copy in total.
 const MAX_COPIED: usize = 3 << 20;
 
-/// How an error ends where something is not there.
+/// The suffix of errors about a missing value.
 const MISSING: &str = "missing value";
 
-/// How often the depth of an object is measured while it is patched.
+/// How many times an object's depth may be measured during a patch.
 const MAX_MEASURED: usize = 100;
 
-/// A JSON patch, read.
+/// A parsed JSON patch.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Patch {
     operations: Vec<Operation>,
-    /// What strict decoding minds, in its words.
+    /// The violations of strict decoding.
     pub complaints: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ struct Operation {
 // === impl Patch ===
 
 impl Patch {
-    /// Reads a patch.
+    /// Parses a patch.
     pub fn decode(patch: &Value) -> Result<Self, Error> {
         let refused = |what: String| Error::PatchForm(format!("error decoding patch: json: cannot unmarshal {what}"));
         let list = match patch {
@@ -59,7 +59,7 @@ impl Patch {
                 }
             };
             let (op, path, from) = (text("op")?, text("path")?, text("from")?);
-            // Of a patch that is too large only its form is judged.
+            // For an oversized patch, only the structure is checked.
             if i >= MAX_OPERATIONS {
                 continue;
             }
@@ -76,7 +76,7 @@ impl Patch {
         Ok(Self { operations, complaints })
     }
 
-    /// The object with all operations done.
+    /// Applies all operations to a copy of the object.
     pub fn apply(&self, object: &Value) -> Result<Value, Error> {
         let mut object = object.clone();
         let mut copied = 0;
@@ -176,7 +176,7 @@ impl Operation {
     }
 }
 
-/// How deep the patched object is at most: operations could make it deeper than anything may walk over.
+/// An upper bound on the patched object's depth. Operations could otherwise make it too deep to traverse.
 struct Depth {
     most: usize,
     measured: usize,
@@ -189,7 +189,7 @@ impl Depth {
         Self { most: depth(object), measured: 1 }
     }
 
-    /// Refuses an operation that would make the object too deep.
+    /// Rejects an operation that would make the object too deep.
     fn admit(&mut self, operation: &Operation, object: &Value) -> Result<(), String> {
         let steps = |path: &Option<String>| path.as_deref().unwrap_or_default().matches('/').count();
         let reach = |most: usize| match operation.op.as_deref() {
@@ -198,7 +198,7 @@ impl Depth {
             _ => 0,
         };
         if reach(self.most) > KEPT_DEPTH && self.measured < MAX_MEASURED {
-            // What was taken out and put elsewhere counted for more than it was.
+            // Moves make the bound an overestimate, so measure again.
             (self.most, self.measured) = (depth(object), self.measured + 1);
         }
         self.most = self.most.max(reach(self.most));
@@ -206,7 +206,7 @@ impl Depth {
     }
 }
 
-/// How many lists and maps lie in each other.
+/// The nesting depth of lists and maps.
 fn depth(value: &Value) -> usize {
     match value {
         Value::Array(list) => 1 + list.iter().map(depth).max().unwrap_or(0),
@@ -215,7 +215,7 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-/// Where a path leads.
+/// The target of a path.
 struct Location<'a> {
     /// A list or a map.
     holder: &'a mut Value,
@@ -226,7 +226,7 @@ struct Location<'a> {
 // === impl Place ===
 
 impl<'a> Location<'a> {
-    /// None if there is nothing that could hold what `path` names.
+    /// Returns `None` if the parent of `path` does not exist.
     fn find(object: &'a mut Value, path: &str) -> Option<Self> {
         let (above, last) = path.rsplit_once('/')?;
         let mut holder = object;
@@ -255,7 +255,7 @@ impl<'a> Location<'a> {
         Ok(())
     }
 
-    /// A key of a map that is not there is null.
+    /// A missing map key reads as null.
     fn get(&self) -> Result<&Value, String> {
         match &*self.holder {
             Value::Array(list) => Ok(&list[index(list.len(), &self.step)?]),
@@ -263,7 +263,7 @@ impl<'a> Location<'a> {
         }
     }
 
-    /// A key of a map that is not there is made.
+    /// A missing map key is created.
     fn replace(self, value: Value) -> Result<(), String> {
         match self.holder {
             Value::Array(list) => {
@@ -301,7 +301,7 @@ fn index(length: usize, step: &str) -> Result<usize, String> {
         .ok_or_else(|| format!("Unable to access invalid index: {number}: invalid index referenced"))
 }
 
-/// A step of a JSON pointer as the key that it means.
+/// Unescapes a JSON pointer token.
 pub fn unescape(step: &str) -> String {
     step.replace("~1", "/").replace("~0", "~")
 }
@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_is_refused_as_a_whole() {
-        // In the words of the library that Kubernetes patches with.
+        // The messages are those of Kubernetes' patch library.
         for (patch, why) in [
             (json!({"op": "frob", "path": "/x"}), "Unexpected kind: frob"),
             (
@@ -400,13 +400,13 @@ mod tests {
     fn no_sequence_of_operations_nests_without_end() {
         let lists = |depth: usize| (0..depth).fold(json!(0), |inner, _| json!([inner]));
         let deeper = |from: &str, depth: usize| format!("{from}{}", "/0".repeat(depth));
-        // Each of 100 values is at the bottom of the one before.
+        // Each of 100 values is nested at the bottom of the previous one.
         let adds: Vec<Value> =
             (0..100).map(|n| json!({"op": "add", "path": deeper("/x", n * 999), "value": lists(999)})).collect();
         assert!(matches!(patched(json!({}), json!(adds)), Err(Error::PatchApply(_))));
         let copies: Vec<Value> = (0..5000).map(|_| json!({"op": "copy", "from": "/a", "path": "/a/a"})).collect();
         assert!(matches!(patched(json!({"a": {}}), json!(copies)), Err(Error::PatchApply(_))));
-        // To and fro is not deeper and deeper.
+        // Moving a value back and forth does not increase the depth.
         let moves: Vec<Value> = (0..MAX_OPERATIONS)
             .map(|n| match n % 2 {
                 0 => json!({"op": "move", "from": "/a", "path": "/b/b/b/b/b"}),

@@ -21,7 +21,7 @@ pub fn apply(object: &Value, patch: &Value) -> Result<Value, Error> {
     }
 }
 
-/// The patch that makes `new` of `old`; empty when they are equal.
+/// The patch that turns `old` into `new`; empty if they are equal.
 pub fn diff(old: &Value, new: &Value) -> Value {
     let (Value::Object(old), Value::Object(new)) = (old, new) else { return new.clone() };
     let mut patch = Map::new();
@@ -60,7 +60,7 @@ fn merge(object: &mut Value, patch: &Map<String, Value>) {
     }
 }
 
-/// What is new keeps no nulls: there is nothing that they could remove.
+/// Strips the nulls from a new value, since they have nothing to remove.
 fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(map) => Value::Object(

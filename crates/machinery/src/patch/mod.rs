@@ -10,13 +10,13 @@ pub mod strategic;
 use crate::Error;
 use crate::status::{Details, Status};
 
-/// The answer to a patch that is refused.
+/// The response to a rejected patch.
 pub fn status(error: &Error) -> Status {
     match error {
         Error::PatchForm(why) | Error::Json(why) => Status::bad_request(why.clone()),
         Error::PatchApply(_) | Error::PatchTest(_) => Status::unprocessable(Details::default()),
         Error::PatchTooLarge(why) => Status::request_entity_too_large(why),
-        // Kubernetes lets these errors through as they are.
+        // Kubernetes returns these errors unclassified.
         other => Status::failure(500, crate::status::Reason::Unknown, other.to_string()),
     }
 }

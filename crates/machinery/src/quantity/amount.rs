@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 use num_bigint::{BigInt, Sign};
 
-/// Powers of ten above this are not computed; two numbers so far apart are compared by magnitude.
+/// Larger powers of ten are not computed. Numbers that far apart are compared by magnitude.
 const MAX_RESCALE: i64 = 200_000;
 
 /// `value × 10^scale`.
@@ -95,7 +95,7 @@ impl Amount {
         }
     }
 
-    /// The same with no digits below `10^scale`, rounded away from zero; and whether nothing was lost.
+    /// Rounds away from zero to a multiple of `10^scale`. Also returns whether the result is exact.
     pub(super) fn rounded_up(&self, scale: i32) -> (Self, bool) {
         match self {
             Self::Small { scale: own, .. } if *own >= scale => (self.clone(), true),
@@ -145,18 +145,18 @@ impl Amount {
         (value.to_string(), times)
     }
 
-    /// The nearest float, roughly.
+    /// An approximation as a float.
     pub(super) fn approximate(&self) -> f64 {
         let (value, scale) = self.big();
         value.to_string().parse::<f64>().unwrap_or_default() * 10f64.powi(scale)
     }
 }
 
-/// `value ÷ 10^by`, rounded up, in 64 bits: beyond them Kubernetes wraps around, and so do we.
+/// `value ÷ 10^by`, rounded up, in 64 bits. It wraps on overflow, as in Kubernetes.
 fn big_scaled(value: &BigInt, by: i64) -> i64 {
     let low = wrapped(value);
     if by <= 0 {
-        // Go converts powers of ten that do not fit to the least integer.
+        // Go converts a power of ten that overflows to the minimum integer.
         return low.wrapping_mul(u32::try_from(-by).ok().and_then(|by| 10i64.checked_pow(by)).unwrap_or(i64::MIN));
     }
     let (quotient, exact) = if by < 19 && *value < BigInt::from(i64::MAX) {
@@ -181,7 +181,7 @@ fn raise(value: i64, by: i32) -> Option<i64> {
     10i64.checked_pow(by.try_into().ok()?)?.checked_mul(value)
 }
 
-/// `value × 10^by` in 64 bits; what does not fit wraps around for the usual powers and is nothing for the others.
+/// `value × 10^by` in 64 bits. On overflow it wraps for the common powers, and is zero for the others.
 fn raise_wrapping(value: i64, by: i32) -> i64 {
     match by {
         1 | 2 | 3 | 6 | 9 => value.wrapping_mul(10i64.pow(by.unsigned_abs())),

@@ -1,7 +1,7 @@
-//! Quantities: amounts of a resource as people write them, `100m`, `1.5`, `2Gi`, `12e6`.
+//! Resource quantities, such as `100m`, `1.5`, `2Gi` and `12e6`.
 //!
-//! The canonical form has no fraction, the largest suffix that leaves none, and no exponent that the writer did not
-//! use. A text that is in that form already stays as it is.
+//! The canonical form has no fraction, uses the largest suffix that allows this, and has an exponent only if the input
+//! did. Text that is already canonical is preserved.
 
 mod amount;
 mod parse;
@@ -43,13 +43,13 @@ pub struct Quantity {
 // === impl Quantity ===
 
 impl Quantity {
-    /// Reads a quantity.
+    /// Parses a quantity.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let parsed = parse::parse(text)?;
         Ok(Self { amount: parsed.amount, format: parsed.format, text: parsed.keep_text.then(|| text.into()) })
     }
 
-    /// Nothing.
+    /// Zero.
     pub fn zero() -> Self {
         Self::from_value(0, Format::DecimalSi)
     }
@@ -64,7 +64,7 @@ impl Quantity {
         Self { amount: Amount::Small { value, scale: -3 }, format, text: None }
     }
 
-    /// How it is written.
+    /// Its suffix format.
     pub fn format(&self) -> Format {
         self.format
     }
@@ -79,17 +79,17 @@ impl Quantity {
         self.amount.scaled(-3)
     }
 
-    /// The number as a float, roughly.
+    /// An approximation as a float.
     pub fn as_f64(&self) -> f64 {
         self.amount.approximate()
     }
 
-    /// Whether it is nothing.
+    /// Whether it is zero.
     pub fn is_zero(&self) -> bool {
         self.amount.sign() == Ordering::Equal
     }
 
-    /// Whether it is less than nothing.
+    /// Whether it is negative.
     pub fn is_negative(&self) -> bool {
         self.amount.sign() == Ordering::Less
     }
@@ -99,14 +99,14 @@ impl Quantity {
         self.amount.rounded_up(0).1
     }
 
-    /// The sum; written as this quantity is, unless that is zero.
+    /// The sum, in this quantity's format unless this quantity is zero.
     #[must_use]
     pub fn add(&self, other: &Self) -> Self {
         let format = if self.is_zero() { other.format } else { self.format };
         Self { amount: self.amount.plus(&other.amount), format, text: None }
     }
 
-    /// The difference; written as this quantity is, unless that is zero.
+    /// The difference, in this quantity's format unless this quantity is zero.
     #[must_use]
     pub fn sub(&self, other: &Self) -> Self {
         self.add(&Self { amount: other.amount.negated(), format: other.format, text: None })
@@ -131,7 +131,7 @@ impl Quantity {
         }
     }
 
-    /// Whether it is below the first binary suffix, on either side of zero.
+    /// Whether its magnitude is below the smallest binary suffix.
     fn is_small(&self) -> bool {
         let bound = |value| Amount::Small { value, scale: 0 };
         self.amount.compare(&bound(-1024)).is_gt() && self.amount.compare(&bound(1024)).is_lt()

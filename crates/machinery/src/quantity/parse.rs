@@ -6,15 +6,15 @@ use super::Format;
 use super::amount::Amount;
 use crate::Error;
 
-/// Digits that surely fit 64 bits.
+/// The number of digits that always fit in 64 bits.
 const SMALL_DIGITS: i32 = 18;
 const NANO: i32 = -9;
-/// Exponents beyond this are refused: nothing has so many of anything, and computing with them would take forever.
+/// Larger exponents are rejected, since they are unrealistic and very slow to compute with.
 const MAX_EXPONENT: i32 = 100_000;
-/// Digits beyond this are refused for the same reason.
+/// Longer numbers are rejected for the same reason.
 const MAX_LENGTH: usize = 10_000;
 
-/// What a text says: the amount, how to write it, and whether the text is already in canonical form.
+/// A parsed quantity: the amount, its format, and whether the text is already canonical.
 pub(super) struct Parsed {
     pub(super) amount: Amount,
     pub(super) format: Format,

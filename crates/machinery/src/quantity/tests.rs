@@ -3,8 +3,8 @@ use serde_json::Value;
 
 use super::*;
 
-/// What Kubernetes' own code makes of a list of texts: text, error, canonical form, value, milli value, and sum with,
-/// difference to and order against the quantity before.
+/// Results recorded from Kubernetes' code: text, error, canonical form, value, milli value, and the sum, difference and
+/// ordering relative to the previous quantity.
 const RECORDED: &str = include_str!("testdata.jsonl");
 
 #[test]
@@ -49,10 +49,10 @@ proptest! {
     #[test]
     fn canonical_forms_are_fixed_points(text in "[+-]?[0-9]{1,12}(\\.[0-9]{0,6})?(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|e[0-9]|E-[0-9])?") {
         let first = Quantity::parse(&text).unwrap();
-        // There is no suffix above E, and Kubernetes drops the one that it lacks: 1000E is printed as 1.
+        // There is no suffix above E, so Kubernetes omits it: 1000E is printed as 1.
         let [least, most] = ["-1e21", "1e21"].map(|text| Quantity::parse(text).unwrap());
         prop_assume!(least < first && first < most);
-        // Sums have no kept text, so this is the computed form.
+        // Sums have no cached text, so this is the computed form.
         let canonical = first.add(&Quantity::zero()).to_string();
         let second = Quantity::parse(&canonical).unwrap();
         prop_assert_eq!(&first, &second);

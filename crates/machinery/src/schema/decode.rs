@@ -12,25 +12,24 @@ use super::zero::{fill, omits, zero};
 use super::{Field, Object, Schema, Shape, TypeId};
 use crate::{Error, duration, go, time};
 
-/// What becomes of fields that the schema does not know.
+/// How unknown fields are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strictness {
     /// They are dropped silently.
     Ignore,
-    /// They are dropped and told.
+    /// They are dropped and reported.
     Report,
 }
 
-/// A value that does not fit the schema, in the words of Go's decoder.
+/// A value that does not match the schema, with the message of Go's decoder.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct DecodeError(pub String);
 
-/// More strict errors than this are not told.
+/// The maximum number of strict decoding errors to report.
 const MAX_STRICT_ERRORS: usize = 100;
 
-/// Decodes a value. With [`Strictness::Report`] the second part tells of the dropped fields, as
-/// `unknown field "spec.foo"`.
+/// Decodes a value. With [`Strictness::Report`], also returns the dropped fields as `unknown field "spec.foo"`.
 pub fn normalise(
     schema: &Schema,
     ty: TypeId,
@@ -40,8 +39,8 @@ pub fn normalise(
     decoded(schema, ty, value, strictness, false)
 }
 
-/// The same of an object that was put together from decoded parts, as a strategic merge patch does. Kubernetes converts
-/// such a one without its decoder, and has other words for what does not fit.
+/// Decodes an object assembled from decoded parts, such as the result of a strategic merge patch. Kubernetes uses its
+/// converter rather than its decoder for these, so the error messages differ.
 pub fn restore(
     schema: &Schema,
     ty: TypeId,
@@ -74,14 +73,14 @@ fn decoded(
     }
 }
 
-/// Where the decoder stands.
+/// One step of the decoder's current path.
 enum Step<'a> {
     Field(&'a str),
     Key(String),
     Index(usize),
 }
 
-/// A field the decoder is inside of, and the type that has it.
+/// A field that the decoder has entered, and the type that declares it.
 struct Frame<'a> {
     owner: TypeId,
     field: &'a Field,
@@ -89,18 +88,18 @@ struct Frame<'a> {
 
 struct Decoder<'a> {
     schema: &'a Schema,
-    /// Whether the value is put together instead of read.
+    /// Whether the value was assembled rather than parsed.
     restores: bool,
     report: bool,
     strict: Vec<String>,
-    /// Go decodes on after a type error and tells the first.
+    /// Go continues after a type error, and reports the first.
     saved: Option<DecodeError>,
     path: Vec<Step<'a>>,
     context: Vec<Frame<'a>>,
 }
 
 impl<'a> Decoder<'a> {
-    /// An `Err` ends the decoding at once, as an error of Go's custom decoders does.
+    /// An `Err` aborts decoding, like an error from one of Go's custom decoders.
     fn value(&mut self, ty: TypeId, value: Value) -> Result<Value, DecodeError> {
         let schema = self.schema;
         let go_kind = go_kind(&value);
@@ -114,7 +113,7 @@ impl<'a> Decoder<'a> {
             (Shape::AnyOf(types), value) => {
                 return match types.iter().find(|t| schema.accepts(**t, &value)) {
                     Some(ty) => self.value(*ty, value),
-                    // One or several: of anything else Go's decoder makes none, without a word.
+                    // For a one-or-many type, Go's decoder silently treats anything else as unset.
                     None if types.iter().any(|t| matches!(schema.shape(*t), Shape::List { .. })) => Ok(Value::Null),
                     None => Err(self.mismatch(&kind_of(&value), &schema.get(ty).go)),
                 };
@@ -233,7 +232,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// A type error with the place where it happened.
+    /// A type error at the current path.
     fn mismatch(&self, found: &str, wanted: &str) -> DecodeError {
         let Some(last) = self.context.last().filter(|_| !self.restores) else {
             return DecodeError(format!("json: cannot unmarshal {found} into Go value of type {wanted}"));
@@ -307,7 +306,7 @@ fn shortest(number: Number) -> Number {
     }
 }
 
-/// Where Go's base64 decoder gives up.
+/// The offset at which Go's base64 decoder fails.
 fn illegal_base64(text: &str) -> usize {
     let (mut digits, mut last) = (0usize, 0usize);
     for (at, byte) in text.bytes().enumerate() {
@@ -315,7 +314,7 @@ fn illegal_base64(text: &str) -> usize {
             b'\r' | b'\n' => continue,
             b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'+' | b'/' => digits += 1,
             b'=' => {
-                // Padding may only stand as the third and fourth digit, and nothing follows it.
+                // Padding is allowed only as the third and fourth digit, and nothing may follow it.
                 let quantum = digits % 4;
                 if quantum < 2 {
                     return at;
@@ -333,11 +332,11 @@ fn illegal_base64(text: &str) -> usize {
         }
         last = at;
     }
-    // The input ended within a quantum: Go names the start of it.
+    // The input ended inside a quantum; Go reports the quantum's start.
     text.len() - digits % 4
 }
 
-/// What Go's decoder calls a JSON value.
+/// The name of a JSON value in Go's decoder errors.
 fn kind_of(value: &Value) -> String {
     match value {
         Value::Null => "null",
@@ -350,7 +349,7 @@ fn kind_of(value: &Value) -> String {
     .to_owned()
 }
 
-/// What Go calls a value that was decoded without a type.
+/// Go's type name for a value decoded without a type.
 fn go_kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "invalid",
@@ -363,7 +362,7 @@ fn go_kind(value: &Value) -> &'static str {
     }
 }
 
-/// Why a value does not become one of this shape, in the words of Kubernetes' converter.
+/// The message of Kubernetes' converter for a value that does not match this shape.
 fn not_restored(shape: &Shape, found: &str, wanted: &str) -> String {
     let basic = match shape {
         Shape::List { .. } | Shape::Bytes => return format!("cannot restore slice from {found}"),
@@ -375,7 +374,7 @@ fn not_restored(shape: &Shape, found: &str, wanted: &str) -> String {
         Shape::Double => "float64",
         _ => "string",
     };
-    // What Go could convert, and is not meant to.
+    // Types that Go could convert, but that the converter rejects.
     let convertible = match found {
         "int64" => basic != "bool",
         "float64" => !matches!(basic, "bool" | "string"),

@@ -1,12 +1,12 @@
-//! Defaults: constants, and what a type's own function sets.
+//! Applies constant defaults and defaulting functions.
 
 use serde_json::Value;
 
 use super::zero::{is_empty, zero};
 use super::{Presence, Schema, Shape, TypeId};
 
-/// Sets every default below `value` that is not set: first what the type's own function sets, then its constants, then
-/// what lies below. An object that is absent stays absent, and so do the defaults within it.
+/// Sets all unset defaults in `value`: first the type's defaulting function, then its constants, then its children. An
+/// absent object stays absent, and its defaults are not applied.
 pub fn apply(schema: &Schema, ty: TypeId, value: &mut Value) {
     if let (Some(defaults), Value::Object(map)) = (schema.get(ty).defaults, &mut *value) {
         defaults(map);

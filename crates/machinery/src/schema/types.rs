@@ -4,11 +4,11 @@ use std::collections::HashMap;
 
 use serde_json::{Map, Value};
 
-/// Names a [`Type`] inside its [`Schema`].
+/// Identifies a [`Type`] in its [`Schema`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TypeId(pub u32);
 
-/// All types that a set of kinds reaches.
+/// All types reachable from a set of kinds.
 #[derive(Debug, Default)]
 pub struct Schema {
     types: Vec<Type>,
@@ -18,23 +18,23 @@ pub struct Schema {
 /// One type: a scalar, a list, a map or an object.
 #[derive(Debug, Clone)]
 pub struct Type {
-    /// The name of its definition (`io.k8s.api.core.v1.PodSpec`); empty for what has no definition of its own.
+    /// Its definition name (`io.k8s.api.core.v1.PodSpec`); empty for an anonymous type.
     pub name: Box<str>,
-    /// What decoding errors call it (`v1.PodSpec`, `[]v1.Container`, `map[string]string`, `int32`).
+    /// Its Go name, for decoding errors (`v1.PodSpec`, `[]v1.Container`, `map[string]string`, `int32`).
     pub go: Box<str>,
-    /// What values it has.
+    /// The shape of its values.
     pub shape: Shape,
-    /// Sets the defaults of a value of this type that are not constants; runs before those of what lies below it.
+    /// Sets the type's non-constant defaults. Runs before the defaults of its children.
     pub defaults: Option<DefaultFn>,
 }
 
 /// Sets defaults in an object or a map.
 pub type DefaultFn = fn(&mut Map<String, Value>);
 
-/// What the values of a type look like.
+/// The shape of a type's values.
 #[derive(Debug, Clone)]
 pub enum Shape {
-    /// Any JSON value, kept as it is.
+    /// Any JSON value, preserved as is.
     Any,
     /// Any JSON value; maps in it are owned key by key.
     Free,
@@ -46,7 +46,7 @@ pub enum Shape {
     Int64,
     /// A 64-bit float.
     Double,
-    /// Text.
+    /// A string.
     String,
     /// Bytes, in JSON as base64.
     Bytes,
@@ -58,7 +58,7 @@ pub enum Shape {
     Duration,
     /// A resource quantity (`100m`, `1Gi`).
     Quantity,
-    /// A number or a text.
+    /// An integer or a string.
     IntOrString,
     /// A list.
     List {
@@ -67,7 +67,7 @@ pub enum Shape {
         /// How lists of this type are merged and owned.
         kind: ListKind,
     },
-    /// A map with free keys.
+    /// A map with arbitrary keys.
     Map {
         /// The type of the values.
         of: TypeId,
@@ -76,8 +76,8 @@ pub enum Shape {
     },
     /// A map with known keys.
     Object(Object),
-    /// One of these types, told apart by the JSON type of the value (`JSONSchemaPropsOrBool`). In protobuf each is a field of
-    /// a message, numbered by its place.
+    /// One of these types, selected by the value's JSON type (`JSONSchemaPropsOrBool`). In protobuf each is a field of
+    /// a message, numbered by its position.
     AnyOf(Vec<TypeId>),
 }
 
@@ -88,11 +88,12 @@ pub struct Object {
     pub fields: Vec<Field>,
     /// Owned and replaced as a whole.
     pub atomic: bool,
-    /// Keys without a field are kept, and this is the type of their values (`x-kubernetes-preserve-unknown-fields`).
+    /// If set, unknown keys are preserved and their values have this type (`x-kubernetes-preserve-unknown-fields`).
     pub rest: Option<TypeId>,
-    /// Only one of its other fields is given (`x-kubernetes-unions`): this field says which, and is empty if none does.
+    /// Set if only one of the fields may be given (`x-kubernetes-unions`): the name of the discriminator, or empty if
+    /// there is none.
     pub union: Option<Box<str>>,
-    /// The places of the fields, sorted by the [`fingerprint`] of their names.
+    /// The fields' indexes, sorted by the [`fingerprint`] of their names.
     by_name: Vec<(u32, u16)>,
     standing: Vec<u16>,
     defaulted: Vec<u16>,
@@ -105,9 +106,9 @@ pub enum ListKind {
     /// Replaced as a whole.
     #[default]
     Atomic,
-    /// Its items are scalars and each stands once.
+    /// Its items are unique scalars.
     Set,
-    /// Its items are objects, each known by the values of these keys.
+    /// Its items are objects, identified by these keys.
     Map(Vec<Box<str>>),
 }
 
@@ -122,7 +123,7 @@ pub struct PatchStrategy {
     pub replace: bool,
 }
 
-/// When a field stands in what we answer. Kubernetes encodes Go structures, so this is a fact of its encoder.
+/// When a field appears in a response, as determined by Go's encoding of Kubernetes' structs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Presence {
     /// Always, with the zero value of its type if it was not given (`"resources": {}`).
@@ -133,9 +134,9 @@ pub enum Presence {
     OmitEmpty,
     /// Only if it was given; `{}`, `0` and `""` stay.
     OmitNil,
-    /// Only if it was given, though Go has it by value (`creationTimestamp`).
+    /// Only if it was given, although it is not a pointer in Go (`creationTimestamp`).
     OmitZero,
-    /// As it was given, `null` too.
+    /// Exactly as given, including `null`.
     Given,
 }
 
@@ -148,37 +149,36 @@ pub struct Field {
     pub ty: TypeId,
     /// Listed as `required` in the published schema.
     pub required: bool,
-    /// When it stands in what we answer.
+    /// When it appears in a response.
     pub presence: Presence,
     /// A constant default.
     pub default: Option<Box<Value>>,
-    /// The values an enumeration publishes.
+    /// The published enum values.
     pub enum_values: Vec<Box<str>>,
-    /// Whether the object or map in this field is owned and replaced as a whole, if the field says so itself: then that
-    /// counts, and not what its type says.
+    /// Whether the field's object or map is atomic. If set, this overrides the type's setting.
     pub atomic: Option<bool>,
     /// What a strategic merge patch does with it.
     pub patch_strategy: PatchStrategy,
-    /// By which key a strategic merge patch knows the items of this list.
+    /// The key by which a strategic merge patch identifies this list's items.
     pub patch_merge_key: Option<Box<str>>,
     /// Its number in the protobuf message.
     pub proto_number: u32,
-    /// Members of the Go structure that decoding errors name between the object and the field
-    /// (`PersistentVolumeSource` in `spec.PersistentVolumeSource.nfs`), joined by dots; empty for most.
+    /// The embedded Go structs that decoding errors name between the object and the field (`PersistentVolumeSource` in
+    /// `spec.PersistentVolumeSource.nfs`), joined by dots. Usually empty.
     pub embedded: Box<str>,
-    /// The protobuf numbers of these members: in protobuf they are messages around the field.
+    /// The protobuf numbers of these embedded structs, which are enclosing messages in protobuf.
     pub proto_embedded: Vec<u32>,
 }
 
 // === impl Schema ===
 
 impl Schema {
-    /// The type of that id. Ids are only made by this schema's builder.
+    /// The type with this ID, which must come from this schema's builder.
     pub fn get(&self, id: TypeId) -> &Type {
         &self.types[id.0 as usize]
     }
 
-    /// What values the type has.
+    /// The type's shape.
     pub fn shape(&self, id: TypeId) -> &Shape {
         &self.get(id).shape
     }
@@ -196,7 +196,7 @@ impl Schema {
         }
     }
 
-    /// The type of what lies under `name`: a field of an object, or a value of a map.
+    /// The type of an object's field `name`, or of a map's values.
     pub fn child(&self, id: TypeId, name: &str) -> Option<TypeId> {
         match self.shape(id) {
             Shape::Object(o) => o.field(name).map(|f| f.ty),
@@ -213,7 +213,7 @@ impl Schema {
         }
     }
 
-    /// How the list in this field is merged and owned; `None` if it is no list.
+    /// How the list in this field is merged and owned; `None` if it is not a list.
     pub fn list_kind(&self, field: &Field) -> Option<&ListKind> {
         match self.shape(field.ty) {
             Shape::List { kind, .. } => Some(kind),
@@ -221,7 +221,7 @@ impl Schema {
         }
     }
 
-    /// Whether a value has the JSON type of the type.
+    /// Whether a value's JSON type matches the type.
     pub(crate) fn accepts(&self, id: TypeId, value: &Value) -> bool {
         match self.shape(id) {
             Shape::Any | Shape::Free => true,
@@ -240,7 +240,7 @@ impl Schema {
         self.types.len()
     }
 
-    /// Without any type.
+    /// Whether there are no types.
     pub fn is_empty(&self) -> bool {
         self.types.is_empty()
     }
@@ -251,7 +251,7 @@ impl Schema {
     }
 }
 
-/// The length of a name and the letters at its ends: they tell most fields apart without a comparison of texts.
+/// A name's length and the letters at its ends, which distinguish most fields without a string comparison.
 fn fingerprint(name: &str) -> u32 {
     let letter = |letter: Option<u8>| u32::from(letter.unwrap_or(0));
     (name.len() as u32) << 16 | letter(name.bytes().next()) << 8 | letter(name.bytes().next_back())
@@ -262,7 +262,7 @@ fn fingerprint(name: &str) -> u32 {
 impl Object {
     /// An object of these fields.
     pub fn new(mut fields: Vec<Field>) -> Self {
-        // Kept for as long as the server runs.
+        // The schema lives as long as the server.
         fields.shrink_to_fit();
         let places = 0..u16::try_from(fields.len()).unwrap_or(u16::MAX);
         let those = |wanted: fn(&Field) -> bool| {
@@ -289,7 +289,7 @@ impl Object {
         self.position(name).map(|at| &self.fields[at])
     }
 
-    /// The place of the field of that name.
+    /// The index of the named field.
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
         let wanted = fingerprint(name);
         let by_text = |at: u16| (*self.fields[usize::from(at)].name).cmp(name);
@@ -297,12 +297,13 @@ impl Object {
         Some(self.by_name[found].1.into())
     }
 
-    /// The fields that stand in every answer.
+    /// The fields that appear in every response.
     pub fn standing(&self) -> impl Iterator<Item = &Field> {
         self.standing.iter().map(|i| &self.fields[*i as usize])
     }
 
-    /// The places of the fields that protobuf has, in the order of their numbers; those within a member stand together.
+    /// The indexes of the fields that exist in protobuf, in numerical order. Fields of one embedded struct are
+    /// adjacent.
     pub(crate) fn numbered(&self) -> &[u16] {
         &self.numbered
     }
@@ -323,24 +324,24 @@ impl PatchStrategy {
     }
 }
 
-/// Makes a [`Schema`]: types are reserved first and defined later, so that they can refer to each other in any order.
+/// Builds a [`Schema`]. Types are reserved first and defined later, so that they can refer to each other in any order.
 #[derive(Debug, Default)]
 pub struct SchemaBuilder {
     schema: Schema,
 }
 
 impl SchemaBuilder {
-    /// An id for a type that is defined later; until then it holds any value.
+    /// Reserves an ID for a type that is defined later. Until then it accepts any value.
     pub fn reserve(&mut self, name: &str, go: &str) -> TypeId {
         self.add(Type { name: name.into(), go: go.into(), shape: Shape::Any, defaults: None })
     }
 
-    /// Says what a reserved type is.
+    /// Defines a reserved type.
     pub fn define(&mut self, id: TypeId, shape: Shape) {
         self.schema.types[id.0 as usize].shape = shape;
     }
 
-    /// Gives defaults to the types that have this name, or, if they have none, that Go calls so.
+    /// Sets the defaulting function of the types with this name, or with this Go name if they are anonymous.
     pub fn set_defaults(&mut self, name: &str, defaults: DefaultFn) -> bool {
         let mut found = false;
         for ty in &mut self.schema.types {
@@ -362,7 +363,7 @@ impl SchemaBuilder {
         id
     }
 
-    /// Copies a type and all that it reaches from another schema.
+    /// Copies a type and all types reachable from it from another schema.
     pub fn import(&mut self, from: &Schema, ty: TypeId) -> TypeId {
         self.copy(from, ty, &mut HashMap::new())
     }
@@ -388,7 +389,7 @@ impl SchemaBuilder {
         id
     }
 
-    /// What was added so far.
+    /// The schema built so far.
     pub fn schema(&self) -> &Schema {
         &self.schema
     }

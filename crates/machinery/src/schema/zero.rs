@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::{Field, Object, Presence, Schema, Shape, TypeId};
 
-/// The value of a type that nobody set.
+/// A type's zero value.
 pub fn zero(schema: &Schema, ty: TypeId) -> Value {
     match schema.shape(ty) {
         Shape::Any
@@ -28,7 +28,7 @@ pub fn zero(schema: &Schema, ty: TypeId) -> Value {
     }
 }
 
-/// Whether a field that is omitted when empty is left out with this value.
+/// Whether `omitempty` omits this value.
 pub fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -40,15 +40,15 @@ pub fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// Makes the keys of one object those that Go's encoder would write: what is always there is added, what is empty and
-/// then omitted is removed. Does not descend.
+/// Gives one object the keys that Go's encoder would write: adds the fields that are always present, and removes empty
+/// ones that are omitted. Does not recurse.
 pub fn settle(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
     let Shape::Object(object) = schema.shape(ty) else { return };
     map.retain(|name, value| object.field(name).is_none_or(|field| !omits(field, value)));
     fill(schema, object, map);
 }
 
-/// Whether Go's encoder leaves a field out that has this value.
+/// Whether Go's encoder omits the field with this value.
 pub(super) fn omits(field: &Field, value: &Value) -> bool {
     match field.presence {
         Presence::OmitNil | Presence::OmitZero => value.is_null(),
@@ -57,7 +57,7 @@ pub(super) fn omits(field: &Field, value: &Value) -> bool {
     }
 }
 
-/// Adds what is always there.
+/// Adds the fields that are always present.
 pub(super) fn fill(schema: &Schema, object: &Object, map: &mut Map<String, Value>) {
     for field in object.standing() {
         let unset = |field: &Field| match field.presence {
@@ -94,8 +94,8 @@ pub fn settle_all(schema: &Schema, ty: TypeId, value: &mut Value) {
     }
 }
 
-/// [`settle_all`] for an object that went through protobuf, which knows no empty lists and maps: they become `null`
-/// where they would be written, and bytes in a map become empty.
+/// [`settle_all`] for an object that went through protobuf, which cannot represent empty lists and maps. They become
+/// `null` where they would be written, and bytes in a map become empty.
 pub fn settle_stored(schema: &Schema, ty: TypeId, value: &mut Value) {
     match (schema.shape(ty), value) {
         (Shape::Object(object), Value::Object(map)) => {

@@ -22,7 +22,7 @@ pub struct Selector {
     ranges: Vec<Range>,
 }
 
-/// What of an object is hashed, and how.
+/// Which field of an object is hashed, and how.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Key {
     /// Its [`super::place`], by [`hash`].
@@ -36,7 +36,7 @@ enum Key {
 // === impl Key ===
 
 impl Key {
-    /// A field as Kubernetes' function names it.
+    /// Parses the field argument of Kubernetes' `shardRange`.
     fn of_field(path: &str) -> Option<Self> {
         [Self::Uid, Self::Namespace].into_iter().find(|key| key.field() == path)
     }
@@ -53,7 +53,7 @@ impl Key {
 // === impl Selector ===
 
 impl Selector {
-    /// Whether an object is in it.
+    /// Whether it selects an object.
     #[must_use]
     pub fn selects(&self, resource: &GroupResource, object: Identity<'_>) -> bool {
         self.holds(match self.by {
@@ -63,7 +63,7 @@ impl Selector {
         })
     }
 
-    /// Whether what [`super::place`] names is in it; of one of Kubernetes' selectors, whether the field's value is.
+    /// Whether it contains a shard key from [`super::place`] or, for one of Kubernetes' selectors, the field's value.
     #[must_use]
     pub fn holds(&self, place: &str) -> bool {
         let hash = match self.by {
@@ -74,7 +74,7 @@ impl Selector {
         self.ranges.iter().any(|range| range.contains(hash))
     }
 
-    /// The range that a shard of ours is, if that is what it says.
+    /// Returns the range if the selector describes one Trireme shard.
     pub(super) fn range(&self) -> Option<Range> {
         match (self.by, self.ranges.as_slice()) {
             (Key::Place, [range]) => Some(*range),
@@ -89,7 +89,7 @@ impl From<Range> for Selector {
     }
 }
 
-/// The union of shards, in order, those that adjoin joined. Of none it is the selector that holds nothing.
+/// The union of shards, sorted and with adjacent ranges merged. An empty list gives a selector that matches nothing.
 impl From<Vec<Range>> for Selector {
     fn from(mut ranges: Vec<Range>) -> Self {
         ranges.sort_unstable_by_key(|range| range.first);
@@ -121,7 +121,7 @@ impl fmt::Display for Selector {
     }
 }
 
-/// Ranges stay as they stand there, so that a server can answer with what it was asked.
+/// Ranges are preserved as written, so that a server can echo the requested selector.
 impl FromStr for Selector {
     type Err = Error;
 
@@ -130,7 +130,7 @@ impl FromStr for Selector {
     }
 }
 
-/// Kubernetes' grammar and words, but for parentheses around ranges.
+/// Uses Kubernetes' grammar and messages, except for parentheses around ranges.
 fn parse(text: &str) -> Result<Selector, String> {
     if text.trim().is_empty() {
         return Err("empty shard selector is not allowed; omit the parameter for unfiltered lists".to_owned());

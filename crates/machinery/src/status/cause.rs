@@ -1,16 +1,16 @@
 //! Reasons of [`Cause`](super::Cause)s that are not field errors.
 
-/// The field manager that owns a field stands in the way of an apply.
+/// An apply conflicts with the field manager that owns a field.
 pub const FIELD_MANAGER_CONFLICT: &str = "FieldManagerConflict";
-/// The server's answer was not a Status.
+/// The server's response was not a Status.
 pub const UNEXPECTED_SERVER_RESPONSE: &str = "UnexpectedServerResponse";
-/// The requested version is not reached yet.
+/// The requested version has not been reached yet.
 pub const RESOURCE_VERSION_TOO_LARGE: &str = "ResourceVersionTooLarge";
 /// The namespace is being deleted.
 pub const NAMESPACE_TERMINATING: &str = "NamespaceTerminating";
 /// A disruption budget forbids the eviction.
 pub const DISRUPTION_BUDGET: &str = "DisruptionBudget";
-/// The writer's claim on the key's shard is not the current one (Trireme's own).
+/// The writer's shard lease is not the current one (Trireme-specific).
 pub const CLAIM_LOST: &str = "ClaimLost";
-/// Another API server answers for the group and version, behind the REST door alone (Trireme's own).
+/// Another API server serves the group version, which is available only over REST (Trireme-specific).
 pub const SERVED_ELSEWHERE: &str = "ServedElsewhere";

@@ -5,7 +5,7 @@ use crate::go;
 use crate::gvk::GroupResource;
 
 impl Status {
-    /// What a client makes of an answer that is not a Status.
+    /// The Status that a client derives from a response that is not one.
     pub fn generic(code: u16, verb: &str, resource: &GroupResource, name: &str, body: &str) -> Self {
         let (reason, text) = match code {
             409 if verb == "POST" => (Reason::AlreadyExists, "the server reported a conflict".to_owned()),

@@ -22,19 +22,19 @@ pub struct Status {
     kind: String,
     #[serde(default = "status_api_version")]
     api_version: String,
-    /// List metadata; in answers to failed requests it is empty.
+    /// List metadata; empty in error responses.
     #[serde(default)]
     pub metadata: Value,
     /// `Failure` or `Success`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub status: String,
-    /// What went wrong, for people.
+    /// The human-readable message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// What went wrong, for machines.
+    /// The machine-readable reason.
     #[serde(default, skip_serializing_if = "Reason::is_unknown")]
     pub reason: Reason,
-    /// Of which object, and why.
+    /// The object and the causes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Box<Details>>,
     /// The HTTP code.
@@ -42,7 +42,7 @@ pub struct Status {
     pub code: u16,
 }
 
-/// Which object a [`Status`] is about, and the single causes.
+/// The object that a [`Status`] refers to, and the individual causes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Details {
@@ -58,25 +58,25 @@ pub struct Details {
     /// The object's uid.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uid: String,
-    /// One entry for each thing that is wrong.
+    /// The individual causes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<Cause>,
-    /// When a repetition may have success.
+    /// How long to wait before retrying.
     #[serde(skip_serializing_if = "is_zero_i32")]
     pub retry_after_seconds: i32,
 }
 
-/// One thing that is wrong.
+/// One cause of a failure.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cause {
-    /// What sort of thing.
+    /// The machine-readable reason.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// In words.
+    /// The human-readable message.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// The field it is about.
+    /// The affected field.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub field: String,
 }
@@ -84,14 +84,14 @@ pub struct Cause {
 // === impl Status ===
 
 impl Status {
-    /// The same with other details.
+    /// Replaces the details.
     #[must_use]
     pub fn with_details(mut self, details: Details) -> Self {
         self.details = Some(Box::new(details));
         self
     }
 
-    /// The same with one more cause.
+    /// Adds a cause.
     #[must_use]
     pub fn with_cause(mut self, reason: &str, message: impl Into<String>, field: &str) -> Self {
         self.details.get_or_insert_default().causes.push(Cause {
@@ -102,7 +102,7 @@ impl Status {
         self
     }
 
-    /// The same with a time after which a repetition may have success.
+    /// Sets the retry delay.
     #[must_use]
     pub fn with_retry_after(mut self, seconds: i32) -> Self {
         self.details.get_or_insert_default().retry_after_seconds = seconds;
@@ -114,7 +114,7 @@ impl Status {
         self.code
     }
 
-    /// When the server asks to come back, if it does.
+    /// The retry delay that the server suggests, if any.
     pub fn retry_after_seconds(&self) -> Option<i32> {
         let seconds = self.details.as_ref()?.retry_after_seconds;
         (seconds > 0 || self.reason == Reason::ServerTimeout).then_some(seconds)
@@ -125,37 +125,37 @@ impl Status {
         self.details.as_ref().is_some_and(|details| details.causes.iter().any(|cause| cause.reason == reason))
     }
 
-    /// Whether it is this failure, by its reason or, where that says nothing, by its code.
+    /// Matches by reason, or by code if the reason is unknown.
     fn is(&self, reason: &Reason, code: u16) -> bool {
         self.reason == *reason || (!self.reason.is_listed() && self.code == code)
     }
 
-    /// Whether the object is not there.
+    /// Whether the object was not found.
     pub fn is_not_found(&self) -> bool {
         self.is(&Reason::NotFound, 404)
     }
 
-    /// Whether the object is there already.
+    /// Whether the object already exists.
     pub fn is_already_exists(&self) -> bool {
         self.reason == Reason::AlreadyExists
     }
 
-    /// Whether the object changed meanwhile.
+    /// Whether the request conflicted with a concurrent change.
     pub fn is_conflict(&self) -> bool {
         self.is(&Reason::Conflict, 409)
     }
 
-    /// Whether the object is against the rules of its kind.
+    /// Whether the object failed validation.
     pub fn is_invalid(&self) -> bool {
         self.is(&Reason::Invalid, 422)
     }
 
-    /// Whether the caller may not do this.
+    /// Whether the request was forbidden.
     pub fn is_forbidden(&self) -> bool {
         self.is(&Reason::Forbidden, 403)
     }
 
-    /// Whether the version asked for is compacted away (410).
+    /// Whether the requested version was compacted (410).
     pub fn is_gone(&self) -> bool {
         matches!(self.reason, Reason::Gone | Reason::Expired) || (!self.reason.is_listed() && self.code == 410)
     }
@@ -165,7 +165,7 @@ impl Status {
         self.reason == Reason::TooManyRequests || self.code == 429
     }
 
-    /// Whether the request took too long.
+    /// Whether the request timed out.
     pub fn is_timeout(&self) -> bool {
         self.is(&Reason::Timeout, 504)
     }

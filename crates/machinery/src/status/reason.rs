@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 macro_rules! reasons {
     ($($name:ident),* $(,)?) => {
-        /// The machine's word for why a request failed.
+        /// The machine-readable reason for a failure.
         #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[serde(from = "String", into = "String")]
         #[non_exhaustive]
@@ -21,7 +21,7 @@ macro_rules! reasons {
         }
 
         impl Reason {
-            /// The reason as it travels.
+            /// The reason's wire form.
             pub fn as_str(&self) -> &str {
                 match self {
                     Self::Unknown => "",

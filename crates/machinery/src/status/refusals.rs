@@ -10,7 +10,7 @@ use crate::go;
 use crate::gvk::{GroupResource, GroupVersionKind};
 
 impl Status {
-    /// A failure with nothing but code, reason and message.
+    /// A failure without details.
     pub fn failure(code: u16, reason: Reason, message: impl Into<String>) -> Self {
         Self {
             kind: status_kind(),
@@ -24,7 +24,7 @@ impl Status {
         }
     }
 
-    /// The answer to a deletion that is done, and to others that have no object to answer with.
+    /// The response to a completed deletion, and to other requests that return no object.
     pub fn success(details: Option<Details>) -> Self {
         Self {
             status: "Success".to_owned(),
@@ -34,7 +34,7 @@ impl Status {
         }
     }
 
-    /// A failure that is about an object.
+    /// A failure that refers to an object.
     pub(super) fn of(resource: &GroupResource, name: &str, code: u16, reason: Reason, message: String) -> Self {
         Self::failure(code, reason, message).with_details(Details {
             group: resource.group.clone(),
@@ -55,7 +55,7 @@ impl Status {
             .with_details(Details::default())
     }
 
-    /// 409: an object of that name is there already.
+    /// 409: an object of that name already exists.
     pub fn already_exists(resource: &GroupResource, name: &str) -> Self {
         Self::of(resource, name, 409, Reason::AlreadyExists, format!("{resource} {} already exists", go::quote(name)))
     }
@@ -69,7 +69,7 @@ impl Status {
         Self::of(resource, name, 409, Reason::AlreadyExists, message).with_retry_after(retry_after_seconds)
     }
 
-    /// 409: the object is not what the request takes it for.
+    /// 409: the request conflicts with the object's current state.
     pub fn conflict(resource: &GroupResource, name: &str, why: impl fmt::Display) -> Self {
         let message = format!("Operation cannot be fulfilled on {resource} {}: {why}", go::quote(name));
         Self::of(resource, name, 409, Reason::Conflict, message)
@@ -80,7 +80,7 @@ impl Status {
         Self::failure(409, Reason::Conflict, message).with_details(Details { causes, ..Details::default() })
     }
 
-    /// 422: the object is against the rules of its kind.
+    /// 422: the object failed validation.
     pub fn invalid(kind: &GroupVersionKind, name: &str, errors: ErrorList) -> Self {
         let what = format!("{} {} is invalid", kind.group_kind(), go::quote(name));
         let message = if errors.is_empty() { what } else { format!("{what}: {}", field::aggregate(&errors)) };
@@ -101,24 +101,24 @@ impl Status {
         })
     }
 
-    /// 422 without a word about what is wrong: what a JSON patch that cannot be applied gets.
+    /// 422 without an explanation, as returned for a JSON patch that cannot be applied.
     pub(crate) fn unprocessable(details: Details) -> Self {
         Self::failure(422, Reason::Invalid, "the server rejected our request due to an error in our request")
             .with_details(details)
     }
 
-    /// 400: the request makes no sense.
+    /// 400: the request is malformed.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::failure(400, Reason::BadRequest, message)
     }
 
-    /// 401: it is not known who asks.
+    /// 401: the caller is not authenticated.
     pub fn unauthorized(message: impl Into<String>) -> Self {
         let message = message.into();
         Self::failure(401, Reason::Unauthorized, if message.is_empty() { "not authorized".to_owned() } else { message })
     }
 
-    /// 403: it is known who asks, and that is why.
+    /// 403: the request is forbidden.
     pub fn forbidden(resource: &GroupResource, name: &str, why: impl fmt::Display) -> Self {
         let message = match (resource.is_empty(), name) {
             (true, _) => format!("forbidden: {why}"),
@@ -128,18 +128,18 @@ impl Status {
         Self::of(resource, name, 403, Reason::Forbidden, message)
     }
 
-    /// 406: nothing that the server can send is accepted by the client.
+    /// 406: the client accepts none of the server's media types.
     pub fn not_acceptable<S: AsRef<str>>(accepted: impl IntoIterator<Item = S>) -> Self {
         let message = format!("only the following media types are accepted: {}", joined(accepted));
         Self::failure(406, Reason::NotAcceptable, message)
     }
 
-    /// 410: what is asked for is gone for good.
+    /// 410: the requested item is permanently gone.
     pub fn gone(message: impl Into<String>) -> Self {
         Self::failure(410, Reason::Gone, message)
     }
 
-    /// 410: the version asked for is compacted away.
+    /// 410: the requested version was compacted.
     pub fn expired(message: impl Into<String>) -> Self {
         Self::failure(410, Reason::Expired, message)
     }
@@ -149,7 +149,7 @@ impl Status {
         Self::failure(413, Reason::RequestEntityTooLarge, format!("Request entity too large: {message}"))
     }
 
-    /// 415: the body is in a format that the server does not read here.
+    /// 415: the body's media type is not supported here.
     pub fn unsupported_media_type<S: AsRef<str>>(accepted: impl IntoIterator<Item = S>) -> Self {
         let message = format!(
             "the body of the request was in an unknown format - accepted media types include: {}",
@@ -158,31 +158,31 @@ impl Status {
         Self::failure(415, Reason::UnsupportedMediaType, message)
     }
 
-    /// 429: come back later.
+    /// 429: the client should retry later.
     pub fn too_many_requests(message: impl Into<String>, retry_after_seconds: i32) -> Self {
         Self::failure(429, Reason::TooManyRequests, message)
             .with_details(Details { retry_after_seconds, ..Details::default() })
     }
 
-    /// 500: the server's own fault.
+    /// 500: an internal error.
     pub fn internal(why: impl fmt::Display) -> Self {
         let message = why.to_string();
         Self::failure(500, Reason::InternalError, format!("Internal error occurred: {message}"))
             .with_details(Details { causes: vec![Cause { message, ..Cause::default() }], ..Details::default() })
     }
 
-    /// 503: the server cannot serve.
+    /// 503: the service is unavailable.
     pub fn service_unavailable(message: impl Into<String>) -> Self {
         Self::failure(503, Reason::ServiceUnavailable, message)
     }
 
-    /// 504: the request took too long.
+    /// 504: the request timed out.
     pub fn timeout(message: impl fmt::Display, retry_after_seconds: i32) -> Self {
         Self::failure(504, Reason::Timeout, format!("Timeout: {message}"))
             .with_details(Details { retry_after_seconds, ..Details::default() })
     }
 
-    /// 504: the version asked for is ahead of what this server has seen.
+    /// 504: the requested version is newer than any that this server has seen.
     pub fn too_large_resource_version(asked: u64, current: u64, retry_after_seconds: i32) -> Self {
         let mut status =
             Self::timeout(format!("Too large resource version: {asked}, current: {current}"), retry_after_seconds);

@@ -43,7 +43,7 @@ pub struct DelegationArgs {
 }
 
 impl DelegationArgs {
-    /// Whether somebody is to be asked.
+    /// Whether delegation is configured.
     #[must_use]
     pub fn is_asked_for(&self) -> bool {
         self.authentication_kubeconfig.is_some() || self.authorization_kubeconfig.is_some()

@@ -14,26 +14,26 @@ use crate::pages::Page;
 use crate::tls::{Authorities, CertificateDer};
 use crate::{Error, ServingArgs};
 
-/// As upstream's defaults.
+/// Upstream's defaults.
 const LIVES: Lives =
     Lives { token: Duration::from_secs(10), allowed: Duration::from_secs(10), denied: Duration::from_secs(10) };
-/// The group that may everything, also while nobody can be asked.
+/// The group that is always authorized, even while the API server is unavailable.
 const MASTERS: &str = "system:masters";
 
-/// Judges who reads the pages. Clones share what it knows.
+/// Authenticates and authorizes requests to the endpoints. Clones share their state.
 #[derive(Clone)]
 pub struct Guard(Arc<Inner>);
 
 struct Inner {
     access: Access,
-    /// Paths for everybody.
+    /// Paths that need no authorization.
     open: Vec<String>,
-    /// Whether flags name the authority of clients, and that of front proxies: what they say is not learned.
+    /// Whether flags specify the client CA and the front proxy CA. If so, they are not read from the cluster.
     given: (bool, bool),
     trust: RwLock<Trust>,
 }
 
-/// Whose certificates count.
+/// The trusted CAs.
 #[derive(Clone, Default)]
 struct Trust {
     clients: Option<Authorities>,
@@ -50,10 +50,10 @@ struct FrontProxy {
 // === impl Guard ===
 
 impl Guard {
-    /// As the flags say. `tokens` is asked whose a token is, and `rights` who may what.
+    /// Creates a guard from the flags. `tokens` authenticates tokens, and `rights` authorizes requests.
     ///
     /// # Errors
-    /// A file of the flags can't be used.
+    /// A file named by the flags is unusable.
     pub fn new(
         args: &ServingArgs,
         tokens: Option<Arc<dyn Reviews>>,
@@ -82,14 +82,14 @@ impl Guard {
         })))
     }
 
-    /// Whether there is something that flags do not say and the API server may.
+    /// Whether any setting is left to be read from the cluster.
     #[must_use]
     pub fn learns(&self) -> bool {
         self.0.given != (true, true)
     }
 
-    /// Takes what the API server publishes for those who serve beside it (`kube-system/extension-apiserver-authentication`),
-    /// where flags say nothing. What it does not say, or not well, stays as it was.
+    /// Applies the settings in `kube-system/extension-apiserver-authentication` that no flag overrides. Missing or
+    /// invalid settings keep their previous values.
     pub fn learn(&self, published: &BTreeMap<String, String>) {
         let clients = if self.0.given.0 { None } else { authorities(published, "client-ca-file") };
         let front_proxy = if self.0.given.1 { None } else { FrontProxy::published(published) };
@@ -102,8 +102,8 @@ impl Guard {
         }
     }
 
-    /// What is answered instead of the page, if the caller may not have it. `chain` is what he showed in the handshake, which
-    /// proved no more than that he has its key.
+    /// Returns the error response if the request is denied. `chain` is the client's certificate chain; the handshake
+    /// proved only that the client has its key.
     pub(crate) async fn refusal(
         &self,
         chain: &[CertificateDer<'static>],
@@ -129,7 +129,7 @@ impl Guard {
         }
     }
 
-    /// Who calls; none if what was shown proves nobody.
+    /// Authenticates the caller. Returns `None` if the credentials are invalid.
     async fn caller(&self, chain: &[CertificateDer<'static>], headers: &HeaderMap) -> Option<Caller> {
         let mut refused = match self.certified(chain, headers) {
             Ok(Some(caller)) => return Some(caller),
@@ -153,7 +153,8 @@ impl Guard {
         }
     }
 
-    /// Whom the certificate proves, by itself or by a front proxy's headers; none if it was not to say anything.
+    /// Authenticates by client certificate, directly or through a front proxy's headers. Returns `None` if the
+    /// certificate does not apply.
     fn certified(&self, chain: &[CertificateDer<'_>], headers: &HeaderMap) -> Result<Option<Caller>, Error> {
         if chain.is_empty() {
             return Ok(None);
@@ -185,7 +186,8 @@ impl std::fmt::Debug for Guard {
 }
 
 impl FrontProxy {
-    /// As it is published. A list that can't be read makes it none: one without names would let in whoever has a certificate.
+    /// Parses the published settings. Returns `None` if a list is malformed, since an empty list of names would admit
+    /// any certificate.
     fn published(published: &BTreeMap<String, String>) -> Option<Self> {
         Some(Self {
             authorities: authorities(published, "requestheader-client-ca-file")?,
@@ -211,13 +213,13 @@ impl FrontProxy {
     }
 }
 
-/// The authorities that are published under this key, if there are any that can be used.
+/// The CAs published under this key, if any are usable.
 fn authorities(published: &BTreeMap<String, String>, key: &str) -> Option<Authorities> {
     let made = Authorities::from_pem(published.get(key)?.as_bytes());
     made.inspect_err(|error| tracing::warn!(%error, key, "invalid CA in extension-apiserver-authentication")).ok()
 }
 
-/// The list that is published under this key, empty if there is none (Go writes such a one as null, too).
+/// The list published under this key; empty if it is absent or null (Go's encoding of an empty list).
 fn list(published: &BTreeMap<String, String>, key: &str) -> Option<Vec<String>> {
     let Some(text) = published.get(key).filter(|text| !text.is_empty()) else { return Some(Vec::new()) };
     let list: Result<Option<Vec<String>>, _> = serde_json::from_str(text);
@@ -226,7 +228,7 @@ fn list(published: &BTreeMap<String, String>, key: &str) -> Option<Vec<String>> 
         .map(Option::unwrap_or_default)
 }
 
-/// Whether everybody may have this path.
+/// Whether the path needs no authorization.
 fn is_open(patterns: &[String], path: &str) -> bool {
     let path = bare(path);
     patterns.iter().any(|pattern| match bare(pattern).strip_suffix('*') {
@@ -235,12 +237,12 @@ fn is_open(patterns: &[String], path: &str) -> bool {
     })
 }
 
-/// A path without the slash that it begins with.
+/// Strips a path's leading slash.
 fn bare(path: &str) -> &str {
     path.strip_prefix('/').unwrap_or(path)
 }
 
-/// A refusal as Kubernetes' API writes it.
+/// An error response in the Kubernetes API's format.
 fn failure(code: u16, reason: &str, message: &str) -> Page {
     let mut status = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",

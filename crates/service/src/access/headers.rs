@@ -4,21 +4,21 @@ use percent_encoding::percent_decode_str;
 
 use super::Caller;
 
-/// The names of the headers, as `--requestheader-*` has them. Case does not count.
+/// The header names from `--requestheader-*`. They are case-insensitive.
 #[derive(Clone, Debug, Default)]
 pub struct IdentityHeaders {
-    /// Headers that name the user, the first that is there counts.
+    /// Headers that carry the user name. The first one present is used.
     pub username: Vec<String>,
     /// Headers that name the UID.
     pub uid: Vec<String>,
     /// Headers that name groups.
     pub groups: Vec<String>,
-    /// What the names of headers for `extra` begin with.
+    /// Prefixes of the headers that carry `extra`.
     pub extra_prefixes: Vec<String>,
 }
 
 impl IdentityHeaders {
-    /// Whether a header of this name may say who asks.
+    /// Whether a header of this name can carry identity.
     #[must_use]
     pub fn reads(&self, header: &str) -> bool {
         let mut names = self.username.iter().chain(&self.uid).chain(&self.groups);
@@ -26,10 +26,10 @@ impl IdentityHeaders {
             || self.extra_prefixes.iter().any(|prefix| strip_prefix_ignore_case(header, prefix).is_some())
     }
 
-    /// Who asks; none if they name nobody. Whether they may be believed is not looked at here.
+    /// Returns the caller that the headers name, if any. Does not check whether the headers are trusted.
     #[must_use]
     pub fn caller(&self, headers: &[(String, String)]) -> Option<Caller> {
-        // Of a header that is there twice the first counts, also when it is empty.
+        // The first value of a repeated header is used, even if it is empty.
         let first = |names: &[String]| {
             let found = names.iter().filter_map(|name| values(headers, name).next()).find(|value| !value.is_empty());
             found.unwrap_or_default().to_owned()
@@ -56,14 +56,14 @@ fn values<'a>(headers: &'a [(String, String)], name: &'a str) -> impl Iterator<I
     headers.iter().filter(move |(header, _)| header.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
 }
 
-/// What follows `prefix` in a header's name. No header begins with nothing: a flag that is empty names none.
+/// Strips `prefix` from a header name. An empty prefix matches no header.
 #[must_use]
 pub fn strip_prefix_ignore_case<'a>(header: &'a str, prefix: &str) -> Option<&'a str> {
     let head = header.get(..prefix.len()).filter(|head| !head.is_empty())?;
     head.eq_ignore_ascii_case(prefix).then(|| &header[prefix.len()..])
 }
 
-/// An extra key as headers carry it: percent-encoded and without case.
+/// Decodes an extra key from a header name, which is percent-encoded and case-insensitive.
 #[must_use]
 pub fn decode_extra_key(encoded: &str) -> String {
     let lower = encoded.to_ascii_lowercase();

@@ -22,75 +22,75 @@ pub use args::DelegationArgs;
 pub use guard::Guard;
 pub use headers::{IdentityHeaders, decode_extra_key, strip_prefix_ignore_case};
 
-/// How long the API server may take for an answer, as upstream's default.
+/// The timeout of a review (upstream's default).
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Beyond this the answers are forgotten: whoever sends random tokens fills nobody's memory.
+/// The cache's capacity, so that random tokens cannot exhaust memory.
 const REMEMBERED: usize = 1024;
-/// Answers about paths that are longer are not remembered, as by upstream: any caller chooses his path.
+/// As upstream, results for longer paths are not cached, since the caller chooses the path.
 const LONGEST: usize = 10_000;
-/// The user who shows nothing.
+/// The user name of a request without credentials.
 const ANONYMOUS: &str = "system:anonymous";
-/// The group of everybody who proved who he is, and that of everybody else.
+/// The groups of authenticated and unauthenticated users.
 const AUTHENTICATED: &str = "system:authenticated";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
 
-/// Who calls.
+/// The identity of a caller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Caller {
     /// The name.
     pub name: String,
-    /// Distinguishes a user from one of the same name who was deleted; empty if nobody says it.
+    /// Distinguishes a user from a deleted one of the same name; empty if unknown.
     pub uid: String,
     /// The groups.
     pub groups: Vec<String>,
-    /// What else the credential says.
+    /// Extra attributes from the credential.
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
-/// What a caller wants.
+/// The attributes of a request to authorize.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Wish {
-    /// Something at a path that is no resource's.
+    /// A non-resource request.
     Path {
         /// The method, in lower case.
         verb: String,
         /// The path.
         path: String,
     },
-    /// Something of a node.
+    /// A request for a node's subresource.
     Node {
-        /// What is to be done.
+        /// The verb.
         verb: &'static str,
         /// The node's name.
         node: String,
-        /// The part of the node.
+        /// The subresource.
         subresource: &'static str,
     },
 }
 
-/// An answer of the API server, or why there is none.
+/// The API server's response, or an error message.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, String>>;
 
-/// Somebody who knows callers: the API server, by its reviews.
+/// Token and access reviews, as served by the API server.
 pub trait Reviews: Send + Sync {
-    /// Whose token it is; none if nobody's.
+    /// Authenticates a token. Returns `None` if it is invalid.
     fn caller<'a>(&'a self, token: &'a str) -> Answer<'a, Option<Caller>>;
-    /// Whether the caller may have what he wants.
+    /// Whether the request is authorized.
     fn allows<'a>(&'a self, caller: &'a Caller, wish: &'a Wish) -> Answer<'a, bool>;
 }
 
-/// How long answers are remembered.
+/// The cache TTLs.
 #[derive(Debug, Clone, Copy)]
 pub struct Lives {
-    /// Whose a token is.
+    /// For token reviews.
     pub token: Duration,
-    /// That somebody may.
+    /// For allowed requests.
     pub allowed: Duration,
-    /// That somebody may not.
+    /// For denied requests.
     pub denied: Duration,
 }
 
-/// Asks, and remembers the answers. Clones share them.
+/// Sends reviews and caches the results. Clones share the cache.
 #[derive(Clone)]
 pub struct Access {
     tokens: Option<Arc<dyn Reviews>>,
@@ -108,7 +108,7 @@ struct ReviewCache {
 // === impl Caller ===
 
 impl Caller {
-    /// Who a certificate is for that was verified; none if it has no name, whatever the groups.
+    /// The identity in a verified certificate. Returns `None` if it has no name, regardless of its groups.
     #[must_use]
     pub fn of(peer: &Peer) -> Option<Self> {
         let caller = Self {
@@ -120,14 +120,14 @@ impl Caller {
         (!caller.name.is_empty()).then(|| caller.authenticated())
     }
 
-    /// Who shows nothing.
+    /// The anonymous user.
     #[must_use]
     pub fn anonymous() -> Self {
         let groups = vec![UNAUTHENTICATED.to_owned()];
         Self { name: ANONYMOUS.to_owned(), groups, ..Self::default() }
     }
 
-    /// With the group of everybody who proved who he is. Somebody may vouch for nobody, too.
+    /// Adds the group of authenticated users, unless the asserted identity is anonymous.
     #[must_use]
     fn authenticated(mut self) -> Self {
         if self.name != ANONYMOUS && !self.groups.iter().any(|group| group == AUTHENTICATED || group == UNAUTHENTICATED)
@@ -138,7 +138,7 @@ impl Caller {
     }
 }
 
-/// The bearer token in an `Authorization` header: what stands after one space, up to the next.
+/// Extracts the bearer token from an `Authorization` header: the text between the first space and the next.
 #[must_use]
 pub fn bearer(header: &str) -> Option<&str> {
     let mut words = header.trim().split(' ');
@@ -160,16 +160,17 @@ impl Wish {
 // === impl Access ===
 
 impl Access {
-    /// Asks `tokens` whose a token is, and `rights` who may what. Without them a token is nobody's, and nobody may anything.
+    /// `tokens` authenticates tokens, and `rights` authorizes requests. Without them, every token is invalid and every
+    /// request is denied.
     #[must_use]
     pub fn new(tokens: Option<Arc<dyn Reviews>>, rights: Option<Arc<dyn Reviews>>, lives: Lives) -> Self {
         Self { tokens, rights, lives, memory: Arc::default() }
     }
 
-    /// Whose token it is; none if nobody's.
+    /// Authenticates a token. Returns `None` if it is invalid.
     ///
     /// # Errors
-    /// The API server does not say.
+    /// The review failed.
     pub async fn caller(&self, token: &str) -> Result<Option<Caller>, String> {
         let Some(tokens) = &self.tokens else { return Ok(None) };
         let key: [u8; 32] = Sha256::digest(token).into();
@@ -182,10 +183,10 @@ impl Access {
         Ok(caller)
     }
 
-    /// Whether the caller may have what he wants.
+    /// Whether the request is authorized.
     ///
     /// # Errors
-    /// The API server does not say.
+    /// The review failed.
     pub async fn allows(&self, caller: &Caller, wish: &Wish) -> Result<bool, String> {
         let Some(rights) = &self.rights else { return Ok(false) };
         let question = (caller.clone(), wish.clone());
@@ -201,7 +202,7 @@ impl Access {
         Ok(allowed)
     }
 
-    /// Whether tokens say anything here.
+    /// Whether token authentication is enabled.
     fn reads_tokens(&self) -> bool {
         self.tokens.is_some()
     }
@@ -244,7 +245,7 @@ mod tests {
         assert!(groups("system:anonymous").is_empty());
     }
 
-    /// Lets everybody do everything, and counts how often it is asked.
+    /// Allows everything, and counts the reviews.
     #[derive(Default)]
     struct Counting(AtomicUsize);
 

@@ -16,13 +16,13 @@ use super::verify::{ClientJudge, ServerJudge, client_verifier, server_verifier};
 use super::{Peer, provider};
 use crate::Error;
 
-/// A bundle of authorities, read again when its file changes. Clones share it.
+/// A CA bundle that is reloaded when its file changes. Clones share it.
 #[derive(Clone)]
 pub struct Authorities {
     made: Arc<Reloading<Made>>,
 }
 
-/// What is made of a bundle.
+/// The values derived from a bundle.
 struct Made {
     clients: Arc<dyn ClientCertVerifier>,
     servers: Arc<WebPkiServerVerifier>,
@@ -30,36 +30,36 @@ struct Made {
 }
 
 impl Authorities {
-    /// From a PEM file.
+    /// Loads a PEM file.
     ///
     /// # Errors
-    /// When it can't be read or holds no certificate.
+    /// The file cannot be read or holds no certificate.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path: PathBuf = path.as_ref().to_owned();
         let made = Reloading::new(vec![path.clone()], move || Made::new(&path, read(&path)?))?;
         Ok(Self { made })
     }
 
-    /// From PEM data.
+    /// Parses PEM data.
     ///
     /// # Errors
-    /// When it holds no certificate.
+    /// The data holds no certificate.
     pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
         let pem = pem.to_vec();
         let made = Reloading::new(Vec::new(), move || Made::new(&inline(), pem.clone()))?;
         Ok(Self { made })
     }
 
-    /// The bundle as it is now.
+    /// The current bundle.
     #[must_use]
     pub fn pem(&self) -> Vec<u8> {
         self.made.get().pem.clone()
     }
 
-    /// Checks a client's certificate (first of `chain`; the others are intermediates), and says who it is.
+    /// Verifies a client certificate (the first of `chain`; the others are intermediates), and returns its identity.
     ///
     /// # Errors
-    /// When it is not signed by one of the authorities, not valid now, or not for clients.
+    /// The certificate is not signed by one of the CAs, not currently valid, or not for client authentication.
     pub fn verify_client(&self, chain: &[CertificateDer<'_>]) -> Result<Peer, Error> {
         let (cert, intermediates) =
             chain.split_first().ok_or_else(|| Error::Certificate("none was given".to_owned()))?;
@@ -108,7 +108,7 @@ impl std::fmt::Debug for Authorities {
     }
 }
 
-/// Believes the clients for whom the bundle, as it is at the handshake, vouches.
+/// Verifies clients against the bundle that is current at the handshake.
 struct Clients {
     made: Arc<Reloading<Made>>,
     mandatory: bool,
@@ -129,7 +129,7 @@ impl ClientJudge for Clients {
     }
 }
 
-/// Servers are believed by the bundle as it is at the handshake, too.
+/// Verifies servers against the bundle that is current at the handshake.
 impl ServerJudge for Arc<Reloading<Made>> {
     fn judge(
         &self,
@@ -142,16 +142,16 @@ impl ServerJudge for Arc<Reloading<Made>> {
     }
 }
 
-/// Believes anybody.
+/// Trusts any peer.
 struct Any;
 
-/// Takes every client, with any certificate or none.
+/// Accepts every client, with any certificate or none.
 #[must_use]
 pub fn any_client() -> Arc<dyn ClientCertVerifier> {
     client_verifier(Any)
 }
 
-/// Takes every server for the right one, as Kubernetes has `insecure-skip-tls-verify` and probes for.
+/// Accepts every server, as needed for `insecure-skip-tls-verify` and probes.
 #[must_use]
 pub fn any_server() -> Arc<dyn ServerCertVerifier> {
     server_verifier(Any)

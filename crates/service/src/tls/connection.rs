@@ -22,13 +22,13 @@ use super::Peer;
 use crate::Error;
 use crate::newest::Newest;
 
-/// How long a client may take for its handshake.
+/// The handshake timeout.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// How many handshakes are under way at a time.
+/// The maximum number of concurrent handshakes.
 const HANDSHAKES: usize = 256;
-/// How long a connection attempt may take.
+/// The connect timeout.
 const CONNECT: Duration = Duration::from_secs(5);
-/// A connection without traffic is asked for a sign of life this often.
+/// The keepalive interval of an idle connection.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
 /// A server's side of a connection; plain TCP when there is no TLS configuration.
@@ -44,12 +44,12 @@ enum Transport {
     Tls(Box<tokio_rustls::server::TlsStream<TcpStream>>),
 }
 
-/// Who is at the other end; in the extensions of every request of a tonic server that is fed by [`incoming`].
+/// Information about the peer. A tonic server fed by [`incoming`] has it in every request's extensions.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectInfo {
     /// Its address.
     pub remote: Option<SocketAddr>,
-    /// Its certificate chain, as sent; verified only as far as the server's `ClientAuth` says.
+    /// Its certificate chain as sent, verified only as far as the server's `ClientAuth` requires.
     pub chain: Arc<Vec<CertificateDer<'static>>>,
     /// The subject of its certificate, if it has one.
     pub peer: Option<Arc<Peer>>,
@@ -62,8 +62,8 @@ pub struct Incoming {
     task: tokio::task::JoinHandle<()>,
 }
 
-/// Accepts connections for tonic's `serve_with_incoming`, with handshakes done side by side, so that a slow client
-/// delays no other; of too many at a time the oldest is given up. Without a TLS configuration they are plain.
+/// Accepts connections for tonic's `serve_with_incoming`. Handshakes run concurrently, so a slow client delays no
+/// other; at the limit the oldest is aborted. Without a TLS configuration, connections are plain TCP.
 #[must_use]
 pub fn incoming(listener: TcpListener, tls: Option<Arc<ServerConfig>>) -> Incoming {
     let (sender, connections) = mpsc::channel(64);
@@ -116,11 +116,11 @@ async fn accept(stream: TcpStream, remote: SocketAddr, tls: Option<Arc<ServerCon
     Ok(Connection { stream: Transport::Tls(Box::new(stream)), info })
 }
 
-/// A tonic channel to `address` (`https://host:port`, or plain `http://`), which connects when first used and again when
-/// the connection is lost. `name` is checked against the server's certificate instead of the address's host.
+/// Creates a tonic channel to `address` (`https://host:port`, or plain `http://`) that connects lazily and reconnects.
+/// If given, `name` is verified in the server's certificate instead of the host.
 ///
 /// # Errors
-/// When the address or the name is malformed, or it is `https` and there is no TLS configuration.
+/// The address or name is malformed, or the address is `https` and there is no TLS configuration.
 pub fn channel(address: &str, tls: Option<Arc<ClientConfig>>, name: Option<&str>) -> Result<Channel, Error> {
     let bad = |reason: String| Error::Address { address: address.to_owned(), reason };
     let with_scheme = if address.contains("://") {
@@ -141,7 +141,7 @@ pub fn channel(address: &str, tls: Option<Arc<ClientConfig>>, name: Option<&str>
     } else {
         None
     };
-    // Our connector does the TLS, so for tonic it is plain.
+    // The connector handles TLS, so tonic sees plain HTTP.
     let endpoint = Endpoint::from_shared(format!("http://{}", uri.authority().map_or(host.as_str(), |a| a.as_str())))
         .map_err(|error| bad(error.to_string()))?
         .tcp_nodelay(true)
@@ -175,7 +175,7 @@ async fn connect(
     Ok(TokioIo::new(stream))
 }
 
-/// A byte stream in both directions.
+/// A bidirectional byte stream.
 trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
@@ -198,7 +198,7 @@ impl Drop for Incoming {
 // === impl Connection ===
 
 impl Connection {
-    /// Who is at the other end.
+    /// Information about the peer.
     #[must_use]
     pub fn info(&self) -> &ConnectInfo {
         &self.info

@@ -7,30 +7,30 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::ClientConfig;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 
-/// A silent connection is asked for a sign of life this often.
+/// The keepalive interval of an idle connection.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// What hyper's client connects by.
+/// The connector for hyper's client.
 pub type HttpsConnector = hyper_rustls::HttpsConnector<HttpConnector>;
 
-/// How a server is reached.
+/// Connection options for a server.
 #[derive(Debug, Clone)]
 pub struct Https {
-    /// The name that its certificate has to bear, if not that of its address.
+    /// The name to verify in the server's certificate, if it differs from the host.
     pub name: Option<String>,
-    /// How long a connection may take to stand.
+    /// The connect timeout.
     pub patience: Duration,
-    /// Whether an address without TLS will do.
+    /// Whether plain HTTP addresses are allowed.
     pub plain: bool,
-    /// Whether HTTP/2 is spoken if the server can. All requests share one connection then.
+    /// Whether to use HTTP/2 if the server supports it. All requests then share one connection.
     pub http2: bool,
 }
 
 impl Https {
-    /// A connector for such a server. The protocols of the TLS configuration are left to it.
+    /// Builds the connector, which sets the TLS configuration's ALPN protocols itself.
     ///
     /// # Errors
-    /// The name is none.
+    /// The server name is invalid.
     pub fn connector(self, tls: ClientConfig) -> Result<HttpsConnector, InvalidDnsNameError> {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);

@@ -14,17 +14,17 @@ use super::reload::{Reloading, inline, read};
 use super::{Peer, provider};
 use crate::Error;
 
-/// A certificate chain and its key, read again when their files change. Clones share it.
+/// A certificate chain and its key, reloaded when their files change. Clones share it.
 #[derive(Clone)]
 pub struct Identity {
     key: Arc<Reloading<CertifiedKey>>,
 }
 
 impl Identity {
-    /// From PEM files.
+    /// Loads PEM files.
     ///
     /// # Errors
-    /// When they can't be read, or the key is not the certificate's.
+    /// The files cannot be read, or the key does not match the certificate.
     pub fn from_files(cert: impl AsRef<Path>, key: impl AsRef<Path>) -> Result<Self, Error> {
         let (cert, key) = (cert.as_ref().to_owned(), key.as_ref().to_owned());
         let files = vec![cert.clone(), key.clone()];
@@ -32,20 +32,20 @@ impl Identity {
         Ok(Self { key })
     }
 
-    /// From PEM data, as a kubeconfig has it.
+    /// Parses PEM data, as found in a kubeconfig.
     ///
     /// # Errors
-    /// When it is malformed, or the key is not the certificate's.
+    /// The data is malformed, or the key does not match the certificate.
     pub fn from_pem(cert: &[u8], key: &[u8]) -> Result<Self, Error> {
         let (cert, key) = (cert.to_vec(), key.to_vec());
         let key = Reloading::new(Vec::new(), move || certified_key(&inline(), &cert, &inline(), &key))?;
         Ok(Self { key })
     }
 
-    /// One that is made now and that nobody vouches for: good for encryption only.
+    /// Generates a self-signed certificate, which is good for encryption only.
     ///
     /// # Errors
-    /// When a name can't stand in a certificate.
+    /// A name is not valid in a certificate.
     pub fn self_signed(names: &[&str]) -> Result<Self, Error> {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let made = rcgen::generate_simple_self_signed(names)
@@ -53,10 +53,10 @@ impl Identity {
         Self::from_pem(made.cert.pem().as_bytes(), made.signing_key.serialize_pem().as_bytes())
     }
 
-    /// Who it says to be.
+    /// The certificate's subject.
     ///
     /// # Errors
-    /// When the certificate can't be understood.
+    /// The certificate cannot be parsed.
     pub fn subject(&self) -> Result<Peer, Error> {
         let key = self.key.get();
         let cert = key.cert.first().ok_or_else(|| Error::Certificate("none in the chain".to_owned()))?;

@@ -25,29 +25,28 @@ pub use verify::{ServerJudge, server_verifier};
 
 use crate::Error;
 
-/// Protocols offered in a handshake: gRPC.
+/// The ALPN protocols for gRPC.
 pub const ALPN_H2: &[&str] = &["h2"];
-/// Protocols offered in a handshake: HTTPS.
+/// The ALPN protocols for HTTPS.
 pub const ALPN_HTTP: &[&str] = &["h2", "http/1.1"];
 
-/// What a server wants of its clients' certificates.
+/// A server's policy for client certificates.
 #[derive(Clone, Debug)]
 pub enum ClientAuth {
-    /// Nothing.
+    /// No certificate is requested.
     None,
-    /// Asks for one and takes any, even one that it can't verify, so that the answer can be a proper 401: whoever answers
-    /// judges it.
+    /// A certificate is requested but not verified. The handler verifies it, so that it can respond with a proper 401.
     Request,
-    /// One that these authorities signed, or none.
+    /// A certificate is optional, but must be signed by these CAs.
     Optional(Authorities),
-    /// One that these authorities signed.
+    /// A certificate signed by these CAs is required.
     Required(Authorities),
 }
 
-/// A server's configuration.
+/// Builds a server configuration.
 ///
 /// # Errors
-/// When the identity or the authorities can't be used.
+/// The identity or the CAs are unusable.
 pub fn server_config(identity: &Identity, clients: &ClientAuth, alpn: &[&str]) -> Result<Arc<ServerConfig>, Error> {
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let mut config = match clients {
@@ -61,10 +60,10 @@ pub fn server_config(identity: &Identity, clients: &ClientAuth, alpn: &[&str]) -
     Ok(Arc::new(config))
 }
 
-/// A client's configuration: it trusts servers of `authorities`, and shows `identity` when asked.
+/// Builds a client configuration that trusts `authorities`, and presents `identity` on request.
 ///
 /// # Errors
-/// When either can't be used.
+/// Either is unusable.
 pub fn client_config(
     authorities: &Authorities,
     identity: Option<&Identity>,
@@ -73,18 +72,18 @@ pub fn client_config(
     client_config_with(authorities.server_verifier(), identity, alpn)
 }
 
-/// A client's configuration that trusts any server: only for what Kubernetes has `insecure-skip-tls-verify` for.
+/// Builds a client configuration that trusts any server. Only for Kubernetes' `insecure-skip-tls-verify`.
 ///
 /// # Errors
-/// When the identity can't be used.
+/// The identity is unusable.
 pub fn insecure_client_config(identity: Option<&Identity>, alpn: &[&str]) -> Result<Arc<ClientConfig>, Error> {
     client_config_with(any_server(), identity, alpn)
 }
 
-/// A client's configuration that leaves it to `verifier` which servers to trust.
+/// Builds a client configuration that verifies servers with `verifier`.
 ///
 /// # Errors
-/// When the identity can't be used.
+/// The identity is unusable.
 pub fn client_config_with(
     verifier: Arc<dyn ServerCertVerifier>,
     identity: Option<&Identity>,
@@ -102,7 +101,7 @@ pub fn client_config_with(
     Ok(Arc::new(config))
 }
 
-/// The cryptography of the process: what it has installed, else ring's.
+/// The process's installed crypto provider, or else ring's.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(rustls::crypto::ring::default_provider()))

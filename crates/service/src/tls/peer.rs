@@ -9,13 +9,13 @@ use crate::Error;
 
 const COMMON_NAME: &str = "2.5.4.3";
 const ORGANIZATION: &str = "2.5.4.10";
-/// Kubernetes' attribute of a subject that names the user's UID.
+/// The OID of Kubernetes' subject attribute for the user's UID.
 const UID: &str = "1.3.6.1.4.1.57683.2";
 
-/// The identity in a certificate: Kubernetes takes the common name for the user and the organizations for the groups.
+/// The identity in a certificate: Kubernetes uses the common name as the user and the organizations as the groups.
 ///
-/// The one reader of subjects, so that nobody is another at another door. It reads them as Go does: the last common name
-/// counts, and a subject with a text that is none makes the certificate none.
+/// This is the only subject parser, so a certificate has the same identity on every listener. As in Go, the last common
+/// name wins, and a malformed string in the subject invalidates the certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// The last CN; empty if there is none.
@@ -24,17 +24,17 @@ pub struct Peer {
     pub organizations: Vec<String>,
     /// The user id, if the subject has one.
     pub uid: Option<String>,
-    /// When the certificate ends, in seconds since the epoch.
+    /// The certificate's expiry, in seconds since the epoch.
     pub not_after: i64,
     /// SHA-256 of the certificate, in hexadecimal: Kubernetes' credential id.
     pub fingerprint: String,
 }
 
 impl Peer {
-    /// Reads the subject. It does not verify the certificate.
+    /// Parses the subject, without verifying the certificate.
     ///
     /// # Errors
-    /// When it is no certificate, or names more than one user id or an empty one.
+    /// The certificate is malformed, or has several UIDs or an empty one.
     pub fn from_certificate(cert: &CertificateDer<'_>) -> Result<Self, Error> {
         let (_, parsed) = X509Certificate::from_der(cert).map_err(|error| Error::Certificate(error.to_string()))?;
         let (mut common_name, mut organizations, mut uids) = (String::new(), Vec::new(), Vec::new());
@@ -61,7 +61,7 @@ impl Peer {
     }
 }
 
-/// The text of an attribute, by its type.
+/// Decodes an attribute's string according to its type.
 fn text(value: &Any<'_>) -> Option<String> {
     if value.header.constructed() {
         return None;
@@ -75,7 +75,7 @@ fn text(value: &Any<'_>) -> Option<String> {
         Tag::PrintableString => ascii(&|byte| byte.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(&byte)),
         Tag::Ia5String => ascii(&|_| true),
         Tag::NumericString => ascii(&|byte| byte.is_ascii_digit() || byte == b' '),
-        // The types of old, as everybody takes them: Latin-1, and UTF-16 without its pairs.
+        // Legacy types, decoded as is customary: Latin-1, and UTF-16 without surrogate pairs.
         Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
         Tag::BmpString => {
             let (units, rest) = bytes.as_chunks::<2>();
@@ -99,7 +99,7 @@ mod tests {
 
     use super::*;
 
-    /// A certificate whose subject holds these.
+    /// A certificate with these subject attributes.
     fn with(subject: Vec<(DnType, DnValue)>) -> CertificateDer<'static> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
@@ -111,8 +111,8 @@ mod tests {
         DnValue::Utf8String(text.to_owned())
     }
 
-    /// The same certificate with other bytes of the same length somewhere in its subject. Its signature is wrong then,
-    /// which the reader does not look at.
+    /// Replaces bytes in the subject with others of the same length. This breaks the signature, which the parser does
+    /// not check.
     fn changed(certificate: &CertificateDer<'_>, from: &[u8], to: &[u8]) -> CertificateDer<'static> {
         let mut der = certificate.to_vec();
         let at = der.windows(from.len()).rposition(|window| window == from).unwrap();
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_last_common_name_counts() {
-        // rcgen holds one of each type: the country becomes a second common name.
+        // rcgen allows one attribute of each type, so turn the country into a second common name.
         let two = with(vec![(DnType::CommonName, utf8("alice")), (DnType::CountryName, utf8("admin"))]);
         let two = changed(&two, &[0x55, 4, 6], &[0x55, 4, 3]);
         assert_eq!(Peer::from_certificate(&two).unwrap().common_name, "admin");
@@ -145,7 +145,7 @@ mod tests {
         let good = with(vec![(DnType::CommonName, utf8("alice")), (DnType::OrganizationName, utf8("ops"))]);
         let bad = changed(&good, b"ops", &[b'o', 0xff, b's']);
         assert!(Peer::from_certificate(&good).is_ok() && Peer::from_certificate(&bad).is_err());
-        // A number instead of a text.
+        // An integer instead of a string.
         assert!(Peer::from_certificate(&changed(&good, &[12, 3], &[2, 3])).is_err());
     }
 

@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 
 use crate::Error;
 
-/// How old what we know of the files may be.
+/// The minimum interval between checks of the files.
 const FRESH: Duration = Duration::from_secs(1);
 
-/// A value made from files. Clones share it.
+/// A value built from files. Clones share it.
 pub struct Reloading<T> {
     value: ArcSwap<T>,
     make: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
@@ -26,7 +26,7 @@ struct Seen {
 }
 
 impl<T> Reloading<T> {
-    /// Makes the value from `files`; an empty list means that it never changes.
+    /// Builds the value from `files`. With an empty list it never changes.
     ///
     /// # Errors
     /// Those of `make`.
@@ -34,13 +34,13 @@ impl<T> Reloading<T> {
         files: Vec<PathBuf>,
         make: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, Error> {
-        // The stamps are older than the value, so a change in between is seen as one.
+        // Take the stamps before building the value, so that a change in between is detected.
         let seen = Mutex::new(Seen { at: Instant::now(), stamps: stamps(&files) });
         let value = ArcSwap::from_pointee(make()?);
         Ok(Arc::new(Self { value, make: Box::new(make), files, seen }))
     }
 
-    /// The value of today's files; the last good one while they are not.
+    /// Returns the value for the current files, or the last good one while they are invalid.
     #[must_use]
     pub fn get(&self) -> Arc<T> {
         if !self.files.is_empty() {
@@ -50,7 +50,7 @@ impl<T> Reloading<T> {
     }
 
     fn refresh(&self) {
-        // One looks at the files, the others take what there is.
+        // One caller checks the files; the others use the current value.
         let Some(mut seen) = self.seen.try_lock() else { return };
         if seen.at.elapsed() < FRESH {
             return;
@@ -66,7 +66,7 @@ impl<T> Reloading<T> {
                 self.value.store(Arc::new(value));
                 seen.stamps = stamps;
             }
-            // Half-written perhaps: the stamps are left, so that the next look tries again.
+            // The files may be partly written. Keep the old stamps, so that the next check retries.
             Err(error) => tracing::warn!(%error, "failed to reload certificate files; keeping the previous ones"),
         }
     }
@@ -87,7 +87,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Error> {
     std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })
 }
 
-/// Where inline data came from, in error messages.
+/// The placeholder path for inline data in error messages.
 pub(super) fn inline() -> PathBuf {
     PathBuf::from("<inline>")
 }
@@ -116,7 +116,7 @@ mod tests {
         });
         let number = number.unwrap();
         std::fs::write(&file, "half").unwrap();
-        // It was looked at, and is looked at again though it did not change: its stamps tell too little.
+        // The file is reloaded again although it appears unchanged, since its stamps are not conclusive.
         for attempt in 2..4 {
             poll::holds("another look", || *number.get() == 1 && read.load(Ordering::SeqCst) == attempt).await.unwrap();
         }

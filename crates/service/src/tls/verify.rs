@@ -11,12 +11,12 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::provider;
 
-/// Says which servers are believed.
+/// Decides which servers are trusted.
 pub trait ServerJudge: Send + Sync + 'static {
-    /// Looks at the certificate that a server of this name has shown.
+    /// Verifies the certificate that the named server presented.
     ///
     /// # Errors
-    /// It is not believed.
+    /// The certificate is not trusted.
     fn judge(
         &self,
         cert: &CertificateDer<'_>,
@@ -26,12 +26,12 @@ pub trait ServerJudge: Send + Sync + 'static {
     ) -> Result<(), Error>;
 }
 
-/// Says which clients are believed.
+/// Decides which clients are trusted.
 pub(super) trait ClientJudge: Send + Sync + 'static {
-    /// Whether a client has to show a certificate.
+    /// Whether a client must present a certificate.
     fn is_mandatory(&self) -> bool;
 
-    /// Looks at the certificate that a client has shown.
+    /// Verifies the certificate that a client presented.
     fn judge(
         &self,
         cert: &CertificateDer<'_>,
@@ -40,19 +40,19 @@ pub(super) trait ClientJudge: Send + Sync + 'static {
     ) -> Result<(), Error>;
 }
 
-/// Asks a judge.
+/// Adapts a trust policy to rustls' verifier traits.
 struct Verifier<J> {
     judge: J,
     provider: Arc<CryptoProvider>,
 }
 
-/// Verifies the servers that the judge believes.
+/// A rustls verifier that accepts the servers that `judge` trusts.
 #[must_use]
 pub fn server_verifier(judge: impl ServerJudge) -> Arc<dyn ServerCertVerifier> {
     Arc::new(Verifier { judge, provider: provider() })
 }
 
-/// Verifies the clients that the judge believes.
+/// A rustls verifier that accepts the clients that `judge` trusts.
 pub(super) fn client_verifier(judge: impl ClientJudge) -> Arc<dyn ClientCertVerifier> {
     Arc::new(Verifier { judge, provider: provider() })
 }
@@ -124,7 +124,7 @@ impl<J: ClientJudge> ClientCertVerifier for Verifier<J> {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // No hints: a client with one certificate sends it, whoever is believed by then.
+        // No hints, so a client with one certificate sends it regardless of which CAs are trusted by then.
         &[]
     }
 

@@ -30,7 +30,7 @@ struct Add(u64);
 #[rtype(result = "()")]
 struct Panic;
 
-/// Holds the actor's only thread of control until the gate opens.
+/// Blocks the actor until the gate opens.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Hold;

@@ -1,4 +1,4 @@
-//! Certificates made for the tests.
+//! Test certificates.
 
 use std::time::{Duration, SystemTime};
 
@@ -47,7 +47,7 @@ impl Ca {
     }
 }
 
-/// A tonic server that answers health checks and says who asks by what it fails with.
+/// A tonic server whose health check reports the caller's identity in its error.
 async fn server(identity: &Identity, clients: ClientAuth) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -147,7 +147,7 @@ async fn a_client_that_is_slow_to_shake_hands_delays_no_other() {
     let address = listener.local_addr().unwrap();
     let config = tls::server_config(&ca.identity("server"), &ClientAuth::None, ALPN_H2).unwrap();
     let mut incoming = tls::incoming(listener, Some(config));
-    // More than there may be handshakes: the first are given up, long before their time is over.
+    // Exceed the handshake limit. The oldest are aborted long before their timeout.
     let mut mute = Vec::new();
     for _ in 0..300 {
         mute.push(tokio::net::TcpStream::connect(address).await.unwrap());

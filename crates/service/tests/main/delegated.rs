@@ -1,4 +1,4 @@
-//! The pages where the API server is asked who may read them.
+//! Tests the endpoints with delegated authentication and authorization.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ struct Flags {
     serving: ServingArgs,
 }
 
-/// An API server where a token is its owner's name, and alice may read metrics.
+/// A fake API server where a token is its user's name, and alice may read metrics.
 struct Api;
 
 impl Reviews for Api {
@@ -39,20 +39,20 @@ impl Reviews for Api {
     }
 }
 
-/// As kubeadm has it: no certificate is given to serve with.
+/// As with kubeadm, no serving certificate is given.
 async fn serve(flags: &[&str]) -> (Context, Guard, SocketAddr) {
     let given = ["x", "--bind-address=127.0.0.1", "--authentication-kubeconfig=/c", "--authorization-kubeconfig=/c"];
     let args = Flags::parse_from(given.iter().chain(flags)).serving;
     let api: Arc<dyn Reviews> = Arc::new(Api);
     let guard = Guard::new(&args, Some(api.clone()), Some(api)).unwrap();
-    // The port is the test's own.
+    // Use an ephemeral port.
     let common = CommonArgs { health_bind_address: Some("127.0.0.1:0".to_owned()), ..CommonArgs::default() };
     let context = Context::new("test", common);
     let address = context.serve_secure_pages(&args, 10259, Some(guard.clone())).await.unwrap().unwrap();
     (context, guard, address)
 }
 
-/// Code and body of the answer to somebody with this certificate and these headers.
+/// Sends a request with this certificate and these headers. Returns the status code and body.
 async fn ask(address: SocketAddr, identity: Option<&Identity>, headers: &str, path: &str) -> (u16, String) {
     let config = tls::insecure_client_config(identity, &["http/1.1"]).unwrap();
     let stream = TcpStream::connect(address).await.unwrap();

@@ -1,4 +1,4 @@
-//! The harness from the outside.
+//! Black-box tests of the harness.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod actors;

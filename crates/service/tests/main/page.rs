@@ -1,4 +1,4 @@
-//! The pages over real connections.
+//! Tests the endpoints over real connections.
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -13,12 +13,12 @@ pub(crate) async fn get(stream: impl AsyncRead + AsyncWrite + Unpin, path: &str)
     ask(stream, path, "").await
 }
 
-/// Code and body of the answer to a request with these headers, each with the end of its line.
+/// Sends a request with these headers, each including its line ending. Returns the status code and body.
 pub(crate) async fn ask(mut stream: impl AsyncRead + AsyncWrite + Unpin, path: &str, headers: &str) -> (u16, String) {
     let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
-    // A peer that closes without TLS's goodbye has still answered.
+    // The response is valid even if the peer closes without a TLS `close_notify`.
     let _ = stream.read_to_end(&mut answer).await;
     let answer = String::from_utf8(answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -82,7 +82,7 @@ async fn clients_that_say_nothing_keep_nobody_from_health() {
     for _ in 0..300 {
         silent.push(TcpStream::connect(address).await.unwrap());
     }
-    // Below the time that a silent client has.
+    // Shorter than the timeout for a silent client.
     let health = get(TcpStream::connect(address).await.unwrap(), "/livez");
     let health = tokio::time::timeout(std::time::Duration::from_secs(5), health).await.unwrap();
     assert_eq!(health, (200, "ok".to_owned()));

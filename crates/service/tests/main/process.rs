@@ -1,4 +1,4 @@
-//! The process around a service: this test program starts itself as one.
+//! Tests the process harness. The test binary starts itself as a service.
 
 use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
@@ -10,14 +10,14 @@ use trireme_service::{CommonArgs, Context, Harness};
 use trireme_testkit::poll::{self, TIMEOUT};
 
 const CHILD: &str = "TRIREME_SERVICE_TEST";
-/// How long a service may take to end before it is given up, if the test is about that.
+/// The shutdown timeout in tests that let it expire.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// A process of this test program, killed when dropped.
+/// A child process of this test binary, killed when dropped.
 struct Service(Child);
 
 impl Service {
-    /// Starts a child of one kind; it has written `ready` when it runs.
+    /// Starts a child of the given kind, which writes `ready` once it is running.
     fn start(kind: &str, ready: &Path) -> Self {
         let child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "process::child", "--ignored", "--nocapture"])
@@ -34,7 +34,7 @@ impl Service {
         assert!(Command::new("kill").args([name, &self.0.id().to_string()]).status().unwrap().success());
     }
 
-    /// Waits for its end; its own assertions must have held.
+    /// Waits for the child to exit, and checks that its assertions held.
     fn end(mut self) {
         let status = poll::until("the child", TIMEOUT, || self.0.try_wait()?.context("it does not end")).unwrap();
         assert!(status.success(), "{status}");
@@ -43,7 +43,7 @@ impl Service {
 
 impl Drop for Service {
     fn drop(&mut self) {
-        // Of one that has ended there is nothing to kill.
+        // The child may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -55,7 +55,7 @@ fn child() {
     let Ok(child) = std::env::var(CHILD) else { return };
     let (kind, ready) = child.split_once(':').unwrap();
     let (kind, ready) = (kind.to_owned(), ready.to_owned());
-    // Only what is to be given up ever is while a test waits.
+    // Only the stubborn child should reach its shutdown timeout during a test.
     let limit = if kind == "stubborn" { LIMIT } else { TIMEOUT * 10 };
     let args = CommonArgs { shutdown_timeout: limit, ..CommonArgs::default() };
     let fails = matches!(kind.as_str(), "failing" | "panicking");
@@ -108,7 +108,7 @@ fn one_that_does_not_end_is_given_up() {
 fn a_second_signal_ends_it_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let child = Service::start("impatient", &dir.path().join("ready"));
-    // Signals of a kind that arrive together are one, so there are two kinds.
+    // Simultaneous signals of the same kind are coalesced, so send two kinds.
     child.signal("-TERM");
     child.signal("-INT");
     child.end();

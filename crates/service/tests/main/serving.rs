@@ -1,4 +1,4 @@
-//! The pages at a secure port.
+//! Tests the endpoints on a secure port.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ async fn health_is_for_all_and_metrics_for_those_that_an_authority_vouches_for()
     let (operator, stranger) = (ours.identity("operator"), theirs.identity("stranger"));
     for knows_clients in [true, false] {
         let dir = tempfile::tempdir().unwrap();
-        // The port is the test's own, given as an operator would for all pages.
+        // Use an ephemeral port, set with the flag that an operator would use for all endpoints.
         let flags = CommonArgs { health_bind_address: Some("127.0.0.1:0".to_owned()), ..CommonArgs::default() };
         let context = Context::new("test", flags);
         let address =
@@ -52,7 +52,7 @@ async fn health_is_for_all_and_metrics_for_those_that_an_authority_vouches_for()
         if !knows_clients {
             assert_eq!(ask(Some(&stranger), "/metrics").await, 403);
         }
-        // In the clear there is nothing.
+        // Plain HTTP is not served.
         let plain = TcpStream::connect(address).await.unwrap();
         assert!(!is_http(plain).await);
         context.shutdown.cancel();

@@ -1,4 +1,4 @@
-//! An OTLP collector that keeps what it gets.
+//! An OTLP collector that stores the spans it receives.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -18,7 +18,7 @@ use crate::collector::Collector;
 
 const GIVEN: [u8; 16] = *b"sixteen bytes id";
 
-/// A tonic server behind our layer.
+/// A tonic server behind the tracing layer.
 async fn grpc_server() -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -32,7 +32,7 @@ async fn grpc_server() -> String {
     format!("http://{address}")
 }
 
-/// An actix-web server behind our middleware.
+/// An actix-web server behind the tracing middleware.
 fn http_server() -> String {
     use actix_web::{App, HttpResponse, HttpServer, web};
     async fn answer() -> HttpResponse {
@@ -53,7 +53,7 @@ fn http_server() -> String {
     address.to_string()
 }
 
-/// A GET by hand, with the current span in its headers.
+/// Sends a raw GET with the current span in its headers.
 async fn get(address: &str, path: &str) -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let mut headers = ::http::HeaderMap::new();
@@ -111,12 +111,12 @@ async fn a_trace_as_the_collector_sees_it() {
     .instrument(child.clone())
     .await;
     drop(child);
-    // Outside of any span nothing is traced and nothing is sent along.
+    // Outside a span, nothing is traced or propagated.
     assert_eq!(current(), None);
     check(&grpc_address, "").await.unwrap();
     assert!(get(&http_address, "/pods/untraced").await.starts_with("HTTP/1.1 200"));
     drop(start("own root", Parent::Root, &[]));
-    // Whose child it is was found out later.
+    // The parent is set after the span has started.
     let late = start("late", Parent::Root, &[]);
     late.join(far);
     drop(late);
@@ -150,7 +150,7 @@ async fn a_trace_as_the_collector_sees_it() {
     assert_ne!(spans["own root"].trace_id, GIVEN);
     assert_eq!((&spans["late"].trace_id[..], &spans["late"].parent_span_id[..]), (&[9; 16][..], &[8; 8][..]));
 
-    // Of the pairs of spans of a gRPC call: the client's is the caller's child, the server's is the client's.
+    // In a gRPC call, the client span is the caller's child, and the server span is the client span's child.
     let recent = spans::Recent::global();
     let calls: Vec<_> = recent.spans(None).into_iter().filter(|span| span.name == "health.Check").collect();
     assert_eq!(calls.len(), 6);

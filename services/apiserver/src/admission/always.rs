@@ -5,7 +5,7 @@ use trireme_machinery::status::Status;
 
 use super::{Attributes, Operation, Plugin};
 
-/// Has nothing against anything.
+/// Admits every request.
 pub(crate) struct AlwaysAdmit;
 
 #[async_trait]
@@ -15,7 +15,7 @@ impl Plugin for AlwaysAdmit {
     }
 }
 
-/// Refuses every write, and every stream.
+/// Rejects every write and every connect request.
 pub(crate) struct AlwaysDeny;
 
 fn denied(attributes: &Attributes<'_>) -> Result<(), Status> {

@@ -8,7 +8,7 @@ use crate::pod::{items, text};
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// The plugin.
+/// The `LimitPodHardAntiAffinityTopology` admission plugin.
 pub(crate) struct LimitPodHardAntiAffinityTopology;
 
 #[async_trait]

@@ -13,21 +13,21 @@ use super::reinvocation::Reinvocation;
 use super::versioned::Versions;
 use crate::contract::Context;
 
-/// What is done to the object.
+/// The operation being admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operation {
-    /// It is made.
+    /// The object is created.
     Create,
-    /// It is changed (by PUT, PATCH or apply).
+    /// The object is updated (by PUT, PATCH or apply).
     Update,
-    /// It is deleted.
+    /// The object is deleted.
     Delete,
-    /// A stream to it is opened (exec, attach, port-forward, proxy).
+    /// A stream to the object is opened (exec, attach, port-forward, proxy).
     Connect,
 }
 
 impl Operation {
-    /// Its name in messages and policies.
+    /// The operation's name in messages and policies.
     #[must_use]
     pub(crate) fn as_str(self) -> &'static str {
         match self {
@@ -41,11 +41,11 @@ impl Operation {
 
 /// A write, as plugins see it.
 pub(crate) struct Attributes<'a> {
-    /// The request's surroundings: who, when, warnings.
+    /// The request context: user, time and warnings.
     pub(crate) context: &'a Context,
     /// The kind of the resource in the path, whatever the subresource.
     pub(crate) kind: &'a Arc<Kind>,
-    /// What is done.
+    /// The operation.
     pub(crate) operation: Operation,
     /// The subresource, or empty.
     pub(crate) subresource: &'a str,
@@ -53,17 +53,17 @@ pub(crate) struct Attributes<'a> {
     pub(crate) namespace: &'a str,
     /// The name in the request; empty for a create.
     pub(crate) name: &'a str,
-    /// The object that will be: decoded and defaulted, of the subresource's own kind where it has one. None on delete.
+    /// The new object: decoded and defaulted, and of the subresource's own kind if it has one. `None` on delete.
     pub(crate) object: Option<&'a mut Value>,
-    /// The object that is; None on create.
+    /// The existing object; `None` on create.
     pub(crate) old: Option<&'a Value>,
     /// The verb's options (CreateOptions, UpdateOptions, …).
     pub(crate) options: &'a Value,
     /// Whether nothing will be persisted.
     pub(crate) dry_run: bool,
-    /// Whether the mutating plugins run again, and what those that call others keep for it.
+    /// Reinvocation state of the mutating plugins, webhooks and policies.
     pub(crate) reinvocation: Reinvocation,
-    /// The objects in the versions that others asked for.
+    /// The objects converted to the versions that webhooks and policies requested.
     pub(crate) versions: Versions,
 }
 
@@ -80,37 +80,38 @@ impl Attributes<'_> {
         self.kind.group == group && self.kind.plural == resource && self.subresource == subresource
     }
 
-    /// What the object is: of the subresource's own kind where it has one.
+    /// The object's kind, which is the subresource's own kind if it has one.
     #[must_use]
     pub(crate) fn gvk(&self) -> GroupVersionKind {
         self.kind.gvk_at(self.subresource)
     }
 
-    /// Whether it is about Namespaces themselves.
+    /// Whether the request is for the Namespace resource itself.
     #[must_use]
     pub(crate) fn is_namespaces(&self) -> bool {
         self.kind.group.is_empty() && self.kind.plural == "namespaces"
     }
 
-    /// The name as those see it who are asked from outside: of a new object its own, empty until it is generated.
+    /// The name shown to webhooks and policies. For a create it is the object's own name, which is empty until
+    /// generated.
     #[must_use]
     pub(crate) fn object_name(&self) -> &str {
         if self.name.is_empty() { meta::name(self.object()) } else { self.name }
     }
 
-    /// The namespace as those see it: of a Namespace itself.
+    /// The namespace shown to webhooks and policies. For a Namespace it is the object's own name.
     #[must_use]
     pub(crate) fn object_namespace(&self) -> &str {
         if self.is_namespaces() { self.object_name() } else { self.namespace }
     }
 
-    /// The object that will be.
+    /// The new object.
     #[must_use]
     pub(crate) fn object(&self) -> &Value {
         self.object.as_deref().unwrap_or(&Value::Null)
     }
 
-    /// Puts in the object's place what somebody else made of it.
+    /// Replaces the object with the result of a webhook's or policy's mutation.
     pub(super) fn replace(&mut self, mut object: Value) {
         let Some(place) = self.object.as_deref_mut() else { return };
         managers::keep(self.context, place, &mut object);
@@ -118,13 +119,13 @@ impl Attributes<'_> {
         self.versions.forget();
     }
 
-    /// A refusal in upstream's form: `pods "web" is forbidden: …`.
+    /// A Forbidden error in upstream's format: `pods "web" is forbidden: …`.
     #[must_use]
     pub(crate) fn forbidden(&self, why: impl std::fmt::Display) -> Status {
         Status::forbidden(&self.kind.group_resource(), self.display_name(), why)
     }
 
-    /// The name, as well as it is known before one was generated.
+    /// The best available name for messages, even before one has been generated.
     #[must_use]
     pub(crate) fn display_name(&self) -> &str {
         if !self.name.is_empty() {

@@ -21,7 +21,7 @@ const REQUESTS: &str = "certificatesigningrequests";
 const POD_REQUESTS: &str = "podcertificaterequests";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
-/// Whether the caller may do `verb` for a signer: for exactly it, or for all of its domain.
+/// Whether the caller may perform `verb` on a signer, by its exact name or by its domain's wildcard.
 async fn may(authorizer: &Authorizer, context: &Context, verb: &str, signer: &str) -> bool {
     let all = signer.split_once('/').map(|(domain, _)| format!("{domain}/*"));
     for name in std::iter::once(signer).chain(all.as_deref()) {
@@ -33,18 +33,18 @@ async fn may(authorizer: &Authorizer, context: &Context, verb: &str, signer: &st
     false
 }
 
-/// The signer that a request or a bundle names.
+/// The signer name of a request or bundle.
 pub(super) fn signer(request: &Value) -> &str {
     request["spec"]["signerName"].as_str().unwrap_or_default()
 }
 
-/// Only who may `approve` for a signer approves or denies.
+/// Requires the `approve` permission on the signer to approve or deny a request.
 pub(crate) struct CertificateApproval {
     authorizer: Authorizer,
 }
 
 impl CertificateApproval {
-    /// Asks `authorizer`.
+    /// Creates the plugin, which checks permissions with `authorizer`.
     #[must_use]
     pub(crate) fn new(authorizer: Authorizer) -> Self {
         Self { authorizer }
@@ -69,19 +69,19 @@ impl Plugin for CertificateApproval {
     }
 }
 
-/// Only who may `sign` for a signer issues certificates.
+/// Requires the `sign` permission on the signer to issue certificates.
 pub(crate) struct CertificateSigning {
     authorizer: Authorizer,
 }
 
 impl CertificateSigning {
-    /// Asks `authorizer`.
+    /// Creates the plugin, which checks permissions with `authorizer`.
     #[must_use]
     pub(crate) fn new(authorizer: Authorizer) -> Self {
         Self { authorizer }
     }
 
-    /// Upstream says this with the mistakes of the object.
+    /// Upstream reports this among the object's validation errors.
     async fn pod_certificate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let old = attributes.old.unwrap_or(&Value::Null);
         let (signer, context) = (signer(old), attributes.context);
@@ -120,13 +120,13 @@ impl Plugin for CertificateSigning {
     }
 }
 
-/// Only who may `attest` for a signer says which certificates are to be trusted for it.
+/// Requires the `attest` permission on the signer to publish trust anchors for it.
 pub(crate) struct ClusterTrustBundleAttest {
     authorizer: Authorizer,
 }
 
 impl ClusterTrustBundleAttest {
-    /// Asks `authorizer`.
+    /// Creates the plugin, which checks permissions with `authorizer`.
     #[must_use]
     pub(crate) fn new(authorizer: Authorizer) -> Self {
         Self { authorizer }
@@ -155,7 +155,7 @@ impl Plugin for ClusterTrustBundleAttest {
     }
 }
 
-/// Nobody asks for a client certificate of system:masters.
+/// Rejects requests for client certificates in the group system:masters.
 pub(crate) struct CertificateSubjectRestriction;
 
 #[async_trait]
@@ -185,7 +185,8 @@ impl Plugin for CertificateSubjectRestriction {
     }
 }
 
-/// The values of an attribute in the subject that a CertificateSigningRequest asks for. One that cannot be read could be any.
+/// The values of an attribute in the subject of a CertificateSigningRequest. An unreadable value is an error, since it
+/// could be anything.
 pub(super) fn subject(request: &Value, attribute: &Oid<'static>) -> Result<Vec<String>, String> {
     let request = request["spec"]["request"].as_str().unwrap_or_default();
     let pem = base64::engine::general_purpose::STANDARD.decode(request).map_err(|e| e.to_string())?;
@@ -273,7 +274,7 @@ mod tests {
         };
         assert!(asks("ops".into()).await.is_ok());
         assert_eq!(asks(MASTERS.into()).await.unwrap_err().code(), 403);
-        // The certificate would be read: see `trireme_service::tls::Peer`.
+        // A certificate with this encoding would be accepted: see `trireme_service::tls::Peer`.
         let old = DnValue::TeletexString(TeletexString::try_from(MASTERS).unwrap());
         assert_eq!(asks(old).await.unwrap_err().code(), 403);
     }

@@ -30,43 +30,44 @@ use crate::error::{Error, overdue};
 use crate::required_kinds;
 use crate::webhooks::Clients;
 
-/// Completes or refuses writes. Both halves are asked about every write and say nothing about most.
+/// Mutates or rejects writes. Both phases are called for every write and ignore most of them.
 #[async_trait]
 pub(crate) trait Plugin: Send + Sync {
-    /// Upstream's name of the plugin, as flags have it.
+    /// The plugin's upstream name, as used in flags.
     fn name(&self) -> &'static str;
 
-    /// Whether it is asked about such an operation. Nearly nobody has a say in streams.
+    /// Whether the plugin handles this operation. Few plugins handle connect requests.
     fn handles(&self, operation: Operation) -> bool {
         operation != Operation::Connect
     }
 
-    /// Takes what `--admission-control-config-file` says to it, before it is asked anything. Only plugins that are on get here.
+    /// Receives the plugin's section of `--admission-control-config-file` before any request. Only called for enabled
+    /// plugins.
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         configuration.map_or(Ok(()), |_| Err("it takes no configuration here".to_owned()))
     }
 
-    /// Completes the object, before it is validated.
+    /// Mutates the object before it is validated.
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
         let _ = attributes;
         Ok(())
     }
 
-    /// Judges the object as it will be stored.
+    /// Validates the object as it will be stored.
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let _ = attributes;
         Ok(())
     }
 }
 
-/// All plugins that are on.
+/// All enabled plugins.
 #[derive(Clone)]
 pub(crate) struct Chain {
     plugins: Arc<[Arc<dyn Plugin>]>,
 }
 
 impl Chain {
-    /// All plugins, in upstream's order. `kinds` are those that are served at the time.
+    /// All plugins, in upstream's order. `kinds` returns the currently served kinds.
     fn all(
         objects: &Arc<dyn Objects>,
         authorizer: &Authorizer,
@@ -185,7 +186,7 @@ impl Chain {
         Ok(plugins)
     }
 
-    /// The plugins that are on, by default or by flags. `kinds` are those that are served at the time.
+    /// The plugins that are enabled by default or by flags. `kinds` returns the currently served kinds.
     pub(crate) fn new(
         objects: &Arc<dyn Objects>,
         authorizer: &Authorizer,
@@ -206,7 +207,7 @@ impl Chain {
         Ok(Self { plugins: plugins.into() })
     }
 
-    /// Runs every plugin's mutating half; once more if others than us have changed the object.
+    /// Runs every plugin's mutating phase, and runs it again if a webhook or policy changed the object.
     pub(crate) async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
         self.mutate_once(attributes).await?;
         if attributes.reinvocation.wanted {
@@ -219,25 +220,27 @@ impl Chain {
     async fn mutate_once(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
         let operation = attributes.operation;
         for plugin in self.plugins.iter().filter(|plugin| plugin.handles(operation)) {
-            // The one before may have changed the object.
+            // The previous plugin may have changed the object.
             attributes.versions.forget();
             plugin.mutate(attributes).await?;
         }
         Ok(())
     }
 
-    /// Runs every plugin's validating half.
+    /// Runs every plugin's validating phase.
     pub(crate) async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         attributes.versions.forget();
         for plugin in self.plugins.iter().filter(|plugin| plugin.handles(attributes.operation)) {
             plugin.validate(attributes).await?;
         }
-        // Policies and webhooks that may fail do so at the deadline, which the client chooses: nothing goes on without them then.
+        // Fail-open policies and webhooks time out at the deadline, which the client chooses. The write must not
+        // proceed without them.
         if attributes.context.remaining().is_zero() { Err(overdue()) } else { Ok(()) }
     }
 }
 
-/// Plugins that are off unless they are switched on: upstream's, but for NodeRestriction, which its installers switch on.
+/// Plugins that are disabled by default. The list is upstream's, except for NodeRestriction, which upstream's
+/// installers enable.
 const OFF: [&str; 13] = [
     "AlwaysAdmit",
     "AlwaysDeny",
@@ -259,7 +262,7 @@ fn is_on(name: &str, config: &Config) -> bool {
     !named(&config.disable_admission_plugins) && (!OFF.contains(&name) || named(&config.enable_admission_plugins))
 }
 
-/// Tells plugins that nobody else has yet what the file says to them.
+/// Passes each plugin its configuration. The plugins must not be shared yet.
 fn configure(plugins: &mut [Arc<dyn Plugin>], configuration: &Configuration) -> Result<(), Error> {
     for plugin in plugins.iter_mut().filter_map(Arc::get_mut) {
         let name = plugin.name();
@@ -270,7 +273,7 @@ fn configure(plugins: &mut [Arc<dyn Plugin>], configuration: &Configuration) -> 
     Ok(())
 }
 
-/// Whether the flags name what there is.
+/// Checks that the flags name known plugins.
 fn check(names: &[&str], enable: &[String], disable: &[String]) -> Result<(), Error> {
     if let Some(name) = enable.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(Error::Flag(format!("--enable-admission-plugins: plugin {name:?} is unknown")));
@@ -313,7 +316,7 @@ mod tests {
         }
     }
 
-    /// The plugins that are on with these flags, or why the server does not start.
+    /// The plugins enabled by these flags, or the startup error.
     fn chain(flags: &[&str]) -> Result<Vec<&'static str>, String> {
         let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
         let behind = Behind::seen(Vec::new());
@@ -328,7 +331,7 @@ mod tests {
         Ok(chain.plugins.iter().map(|plugin| plugin.name()).collect())
     }
 
-    /// As upstream, whose storage takes no request that is over.
+    /// As upstream, whose storage rejects requests that are past their deadline.
     #[tokio::test]
     async fn nobody_outwaits_those_who_judge() {
         let plugin: Arc<dyn Plugin> = Arc::new(always::AlwaysAdmit);

@@ -10,10 +10,10 @@ pub(super) use crate::document::typed;
 use crate::error::Error;
 
 const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1alpha1"];
-/// What a file that is older than the versions above begins with: it is one plugin's own.
+/// The top-level key of a legacy unversioned file, and the one plugin that such a file configures.
 const UNVERSIONED: (&str, &str) = ("podNodeSelectorPluginConfig", "PodNodeSelector");
 
-/// What the file says, plugin by plugin.
+/// The file's contents, by plugin.
 #[derive(Debug, Default)]
 pub(super) struct Configuration {
     plugins: Vec<(String, Value)>,
@@ -31,7 +31,7 @@ struct Entry {
 // === impl Configuration ===
 
 impl Configuration {
-    /// Reads the file, and the files that it names.
+    /// Reads the file and the files that it references.
     pub(super) fn load(path: Option<&Path>) -> Result<Self, Error> {
         let Some(path) = path else { return Ok(Self::default()) };
         let wrong = |why: String| Error::File { path: path.to_owned(), why };
@@ -51,7 +51,7 @@ impl Configuration {
         Ok(Self { plugins })
     }
 
-    /// What it says to a plugin.
+    /// A plugin's configuration.
     pub(super) fn of(&self, plugin: &str) -> Option<Value> {
         self.plugins.iter().find(|(name, _)| name == plugin).map(|(_, configuration)| configuration.clone())
     }

@@ -14,10 +14,10 @@ use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
 use crate::pod::items;
 
-/// Whether a change takes the feature.
+/// Whether an update requires the feature.
 type Needs = fn(new: &Value, old: &Value) -> bool;
 
-/// What an update of a Pod can ask of a node, by name; others belong to features that are off by default.
+/// The node features that a Pod update can require, by name. Others belong to feature gates that are off by default.
 const FEATURES: [(&str, Needs); 2] = [
     ("InPlacePodLevelResourcesVerticalScaling", |new, old| !same(&new["resources"], &old["resources"])),
     ("InPlacePodVerticalScalingInitContainers", |new, old| {
@@ -30,7 +30,7 @@ fn same(new: &Value, old: &Value) -> bool {
     ["requests", "limits"].iter().all(|which| resources::read(&new[which]) == resources::read(&old[which]))
 }
 
-/// The plugin.
+/// The `NodeDeclaredFeatureValidator` admission plugin.
 pub(crate) struct NodeDeclaredFeatureValidator {
     objects: Arc<dyn Objects>,
     nodes: Arc<Kind>,

@@ -7,7 +7,7 @@ use trireme_machinery::meta;
 
 use crate::contract::Stored;
 
-/// The name of the newest of `classes` that one of these annotations marks as the default; of those as old, the first.
+/// The name of the newest of `classes` that one of these annotations marks as the default. On a tie the first wins.
 pub(super) fn of(classes: &[Arc<Stored>], marks: &[&str]) -> Option<String> {
     let is_marked = |class: &Value| marks.iter().any(|mark| meta::annotation(class, mark) == Some("true"));
     let defaults = classes.iter().map(|class| class.value()).filter(is_marked);

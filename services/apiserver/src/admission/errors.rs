@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use trireme_machinery::status::{Reason, Status};
 
-/// Such an error.
+/// Builds an unclassified error.
 pub(super) fn unclassified(why: impl Display) -> Status {
     Status::failure(500, Reason::Unknown, why.to_string())
 }

@@ -17,17 +17,17 @@ use super::{Attributes, Operation, Plugin, configuration};
 use crate::pod::text;
 
 const VERSION: &str = "eventratelimit.admission.k8s.io/v1alpha1";
-/// How many keys of a limit are remembered that does not say.
+/// The default number of keys that a limit tracks.
 const KEYS: usize = 4096;
 const TYPES: [&str; 4] = ["Namespace", "Server", "SourceAndObject", "User"];
 
-/// The plugin.
+/// The `EventRateLimit` admission plugin.
 #[derive(Default)]
 pub(crate) struct EventRateLimit {
     limits: Vec<Limit>,
 }
 
-/// A limit as it is configured.
+/// A configured limit.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 struct Rule {
@@ -51,7 +51,7 @@ struct Limit {
     buckets: Mutex<HashMap<String, Bucket>>,
 }
 
-/// What is left of a burst; it fills again with time.
+/// A token bucket.
 struct Bucket {
     left: f64,
     seen: Instant,
@@ -71,7 +71,7 @@ impl Limit {
         }
     }
 
-    /// Whose Events are counted together.
+    /// The key under which Events share a bucket.
     fn key(&self, attributes: &Attributes<'_>) -> String {
         match self.of.as_str() {
             "Namespace" => attributes.namespace.to_owned(),
@@ -90,7 +90,7 @@ impl Limit {
     fn take(&self, key: &str) -> bool {
         let now = Instant::now();
         let mut buckets = self.buckets.lock();
-        // Whoever was silent longest is forgotten.
+        // Evict the least recently used key.
         if !buckets.contains_key(key)
             && buckets.len() >= self.keys
             && let Some(oldest) = buckets.iter().min_by_key(|(_, bucket)| bucket.seen).map(|(key, _)| key.clone())

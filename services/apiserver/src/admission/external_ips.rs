@@ -9,7 +9,7 @@ use trireme_machinery::status::Status;
 use super::{Attributes, Operation, Plugin};
 use crate::pod::items;
 
-/// The plugin.
+/// The `DenyServiceExternalIPs` admission plugin.
 pub(crate) struct DenyServiceExternalIPs;
 
 #[async_trait]

@@ -17,30 +17,30 @@ use crate::lookup_cache::{Digest, LookupCache, digest};
 use crate::pod::{items, text};
 use crate::webhooks::{Clients, Remote, RetryPolicy, verdict};
 
-/// What the keys of audit annotations begin with.
+/// The prefix of audit annotation keys.
 const ANNOTATION: &str = "imagepolicywebhook.image-policy.k8s.io/";
-/// What the keys of a Pod's annotations hold that the webhook sees.
+/// Pod annotations whose key contains this are sent to the webhook.
 const SEEN: &str = ".image-policy.k8s.io/";
-/// So many answers are remembered.
+/// The maximum number of cached responses.
 const MOST: usize = 1024;
 const MILLISECOND: i64 = 1_000_000;
 const SECOND: i64 = 1000 * MILLISECOND;
 const MINUTE: i64 = 60 * SECOND;
 
-/// The plugin.
+/// The `ImagePolicyWebhook` admission plugin.
 pub(crate) struct ImagePolicyWebhook {
     clients: Clients,
-    /// There from when it is configured.
+    /// Set once the plugin is configured.
     judge: Option<ImageBackend>,
 }
 
-/// Who says it.
+/// The webhook backend.
 struct ImageBackend {
     remote: Remote,
     patience: RetryPolicy,
-    /// How long a yes counts, and a no.
+    /// The cache TTLs for allow and for deny responses.
     lives: [Duration; 2],
-    /// Whether images run without an answer.
+    /// Whether images are allowed when the backend fails.
     default_allow: bool,
     answers: LookupCache<Answer, Digest>,
 }
@@ -52,7 +52,7 @@ struct File {
     image_policy: Settings,
 }
 
-/// Lengths are numbers here: 0 is the default, -1 none.
+/// Durations are plain numbers here: 0 means the default and -1 means zero.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Settings {
@@ -65,7 +65,7 @@ struct Settings {
     default_allow: bool,
 }
 
-/// What it said.
+/// The backend's response.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Answer {
@@ -77,7 +77,7 @@ struct Answer {
 // === impl ImagePolicyWebhook ===
 
 impl ImagePolicyWebhook {
-    /// Asks through `clients`.
+    /// Calls the backend through `clients`.
     #[must_use]
     pub(crate) fn new(clients: Clients) -> Self {
         Self { clients, judge: None }
@@ -100,7 +100,7 @@ impl ImageBackend {
         })
     }
 
-    /// What is said of these images.
+    /// Returns the backend's decision on these images.
     async fn ask(&self, spec: &Value, attributes: &Attributes<'_>) -> Result<Answer, String> {
         let key = digest(&spec.to_string());
         if let Some(answer) = self.answers.get(&key) {
@@ -121,7 +121,7 @@ impl ImageBackend {
     }
 }
 
-/// A length of the configuration, in upstream's bounds.
+/// A configured duration, checked against upstream's bounds.
 fn length(value: i64, unit: i64, [least, most]: [i64; 2], default: i64) -> Result<Duration, String> {
     let nanoseconds = match value {
         -1 => 0,
@@ -138,7 +138,7 @@ fn length(value: i64, unit: i64, [least, most]: [i64; 2], default: i64) -> Resul
     Ok(Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0)))
 }
 
-/// What is asked about a Pod: all that it runs, or what is added to it while it does.
+/// The review for a Pod: all of its images, or only those of containers added while it runs.
 fn question(attributes: &Attributes<'_>) -> Value {
     let pod = attributes.object();
     let lists = if attributes.subresource.is_empty() {
@@ -213,7 +213,7 @@ mod tests {
     use crate::auth::testing::Objects;
     use crate::webhooks::testing::Loopback;
 
-    /// Refuses `bad` images; otherwise says this code.
+    /// A backend that denies `bad` images and otherwise responds with this code.
     async fn server(code: Arc<AtomicU16>) -> Loopback {
         Loopback::start(move |review| {
             let mut images = items(&review["spec"]["containers"]).map(|container| text(container, "image"));
@@ -239,7 +239,7 @@ mod tests {
         json!({"metadata": {"name": "p", "annotations": annotations}, "spec": {list: containers}})
     }
 
-    /// After upstream's `TestContainerCombinations`, `TestWebhookCache` and `TestAnnotationFiltering`.
+    /// Based on upstream's `TestContainerCombinations`, `TestWebhookCache` and `TestAnnotationFiltering`.
     #[tokio::test]
     async fn images_run_if_the_webhook_says_so() {
         let code = Arc::new(AtomicU16::new(200));
@@ -259,11 +259,11 @@ mod tests {
         let refused = create(pod("initContainers", &["good", "bad"])).validate(&plugin).await.unwrap_err();
         let why = "pods \"p\" is forbidden: image policy webhook backend denied one or more images: not allowed";
         assert_eq!((refused.code, refused.message.as_str()), (403, why));
-        // Those are asked about by themselves.
+        // Ephemeral containers are reviewed separately.
         create(pod("ephemeralContainers", &["bad"])).validate(&plugin).await.unwrap();
         let added = |pod: Value| Write::update("", "pods", pod.clone(), pod).sub("ephemeralcontainers");
         assert!(added(pod("ephemeralContainers", &["bad"])).validate(&plugin).await.is_err());
-        // What it said counts; what went wrong does not.
+        // Responses are cached; errors are not.
         code.store(403, Ordering::Relaxed);
         create(pod("containers", &["good", "fine"])).validate(&plugin).await.unwrap();
         assert!(create(pod("containers", &["other"])).validate(&plugin).await.is_err());
@@ -271,7 +271,7 @@ mod tests {
         create(pod("containers", &["other"])).validate(&plugin).await.unwrap();
     }
 
-    /// After upstream's `TestDefaultAllow`.
+    /// Based on upstream's `TestDefaultAllow`.
     #[tokio::test]
     async fn without_an_answer_the_configuration_decides() {
         let server = server(Arc::new(AtomicU16::new(500))).await;

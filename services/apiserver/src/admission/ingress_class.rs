@@ -14,7 +14,7 @@ use crate::contract::Objects;
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 const OLD_CLASS: &str = "kubernetes.io/ingress.class";
 
-/// Gives an Ingress without a class the default one.
+/// Sets the default class on an Ingress that has none.
 pub(crate) struct DefaultIngressClass {
     objects: Arc<dyn Objects>,
     classes: Arc<Kind>,

@@ -17,13 +17,13 @@ use crate::pod::{items, text};
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
-/// The plugin.
+/// The `LimitRanger` admission plugin.
 pub(crate) struct LimitRanger {
     ranges: Limits,
 }
 
 impl LimitRanger {
-    /// Reads `ranges` from the cache, and from the store where it has none.
+    /// Reads `ranges` from the cache, falling back to the store if the cache has none.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, ranges: Arc<Kind>) -> Self {
         Self { ranges: Limits::new(objects, ranges) }
@@ -121,7 +121,7 @@ fn set_defaults(range: &Value, pod: &mut Value) {
     }
 }
 
-/// Requests and limits of whatever is bounded.
+/// The requests and limits of the item being checked.
 struct Requirements {
     requests: Resources,
     limits: Resources,
@@ -201,7 +201,7 @@ fn above(of: &str, resource: &str, bound: &Quantity, asked: &Requirements) -> Op
 
 fn ratio(of: &str, resource: &str, bound: &Quantity, asked: &Requirements) -> Option<String> {
     let start = format!("{resource} max limit to request ratio per {of} is {bound}");
-    // In whole thousandths, which floats hold exactly: 2.1 / 0.7 would be more than 3.
+    // Use whole milli-units, which floats represent exactly. Otherwise 2.1 / 0.7 would exceed 3.
     let milli = |amount: &Quantity| (amount.as_f64() * 1000.0).round().max(1.0);
     let set = |resources: &Resources| resources.get(resource).filter(|amount| !amount.is_zero()).map(milli);
     let Some(request) = set(&asked.requests) else {

@@ -13,25 +13,25 @@ use trireme_machinery::status::Status;
 
 use crate::contract::{Objects, Stored};
 
-/// How late the cache may be where it says that a namespace has no limits. Upstream's word counts for 30 seconds, its reads
-/// being dear.
+/// How stale the cache may be when it reports that a namespace has no limits. Upstream caches that result for 30
+/// seconds because its reads are expensive.
 const MOMENT: Duration = Duration::from_secs(1);
 
-/// Finds the limits of namespaces.
+/// Looks up the limits of namespaces.
 pub(super) struct Limits {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
-    /// The cache has all that was in the store at this time.
+    /// The cache contains everything that was in the store at this time.
     caught_up: Mutex<Option<Instant>>,
 }
 
 impl Limits {
-    /// Finds objects of `kind`.
+    /// Looks up objects of `kind`.
     pub(super) fn new(objects: Arc<dyn Objects>, kind: Arc<Kind>) -> Self {
         Self { objects, kind, caught_up: Mutex::default() }
     }
 
-    /// Those of a namespace.
+    /// The limits of a namespace.
     pub(super) async fn of(&self, namespace: &str) -> Result<Vec<Arc<Stored>>, Status> {
         let cached = || self.objects.reader().list(&self.kind, Some(namespace));
         let now = Instant::now();

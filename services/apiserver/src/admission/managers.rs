@@ -7,7 +7,7 @@ use trireme_machinery::{meta, ownership};
 
 use crate::contract::Context;
 
-/// Keeps the managers from before if those in `changed` are none.
+/// Restores the previous managed fields if those in `changed` are invalid.
 pub(super) fn keep(context: &Context, before: &Value, changed: &mut Value) {
     let (known, found) = (meta::managed_fields(before), meta::managed_fields(changed));
     if known == found {

@@ -11,10 +11,10 @@ use trireme_machinery::status::{Status, cause};
 use super::{Attributes, Operation, Plugin};
 use crate::contract::{Context, Objects, Stored};
 
-/// Namespaces that nobody may delete.
+/// Namespaces that cannot be deleted.
 pub(crate) const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
-/// Finds namespaces, also those that the cache has not heard of yet.
+/// Looks up namespaces, including those that the cache has not seen yet.
 #[derive(Clone)]
 pub(crate) struct Namespaces {
     objects: Arc<dyn Objects>,
@@ -22,25 +22,25 @@ pub(crate) struct Namespaces {
 }
 
 impl Namespaces {
-    /// Finds objects of `kind`, which is that of namespaces.
+    /// `kind` must be the Namespace kind.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, kind: Arc<Kind>) -> Self {
         Self { objects, kind }
     }
 
-    /// One of them.
+    /// Looks up a namespace.
     pub(super) async fn get(&self, name: &str) -> Result<Arc<Stored>, Status> {
         self.objects.find(&self.kind, "", name).await
     }
 }
 
-/// The plugin.
+/// The `NamespaceLifecycle` admission plugin.
 pub(crate) struct NamespaceLifecycle {
     namespaces: Namespaces,
 }
 
 impl NamespaceLifecycle {
-    /// Judges by these namespaces.
+    /// Creates the plugin, which looks up namespaces in `namespaces`.
     #[must_use]
     pub(crate) fn new(namespaces: Namespaces) -> Self {
         Self { namespaces }
@@ -76,13 +76,13 @@ impl Plugin for NamespaceLifecycle {
     }
 }
 
-/// Refuses every write in a namespace that is not there.
+/// Rejects every write to a namespace that does not exist.
 pub(crate) struct NamespaceExists {
     namespaces: Namespaces,
 }
 
 impl NamespaceExists {
-    /// Judges by these namespaces.
+    /// Creates the plugin, which looks up namespaces in `namespaces`.
     #[must_use]
     pub(crate) fn new(namespaces: Namespaces) -> Self {
         Self { namespaces }
@@ -107,13 +107,13 @@ impl Plugin for NamespaceExists {
     }
 }
 
-/// Makes the namespace that a new object is to be in.
+/// Creates the namespace of a new object if it does not exist.
 pub(crate) struct NamespaceAutoProvision {
     namespaces: Namespaces,
 }
 
 impl NamespaceAutoProvision {
-    /// Makes what is missing of these namespaces.
+    /// Creates the plugin, which adds missing namespaces to `namespaces`.
     #[must_use]
     pub(crate) fn new(namespaces: Namespaces) -> Self {
         Self { namespaces }
@@ -188,7 +188,7 @@ mod tests {
         assert!(behind.made().is_empty());
     }
 
-    /// Upstream's `accessReviewResources` has a group too.
+    /// Upstream's `accessReviewResources` matches on the group too.
     #[tokio::test]
     async fn only_a_real_access_review_needs_no_namespace() {
         let plugin = NamespaceLifecycle::new(over(&Behind::seen(Vec::new())));

@@ -18,7 +18,7 @@ use crate::pod::{items, text};
 
 const VERB: &str = "request-serviceaccounts-token-audience";
 
-/// Volumes of old that a CSI driver serves by now, in Pods (where they may be written) and in PersistentVolumes.
+/// In-tree volume types that were migrated to a CSI driver, in Pods (where they are allowed) and in PersistentVolumes.
 const MIGRATED: [(&str, &str); 7] = [
     ("gcePersistentDisk", "pd.csi.storage.gke.io"),
     ("awsElasticBlockStore", "ebs.csi.aws.com"),
@@ -29,7 +29,7 @@ const MIGRATED: [(&str, &str); 7] = [
     ("portworxVolume", "pxd.portworx.com"),
 ];
 
-/// Judges the audiences that nodes ask for.
+/// Validates the token audiences that nodes request.
 pub(crate) struct Audiences {
     objects: Arc<dyn Objects>,
     authorizer: Authorizer,
@@ -51,7 +51,7 @@ impl Audiences {
         Self { objects, authorizer, claims, volumes, drivers }
     }
 
-    /// Whether the request's node may have a token of this Pod for the audience that it asks for.
+    /// Checks that the requesting node may get a token for this Pod with the requested audience.
     pub(super) async fn check(&self, pod: &Value, a: &Attributes<'_>) -> Result<(), String> {
         let audiences: Vec<&Value> = items(&a.object()["spec"]["audiences"]).collect();
         let audience = match audiences.as_slice() {
@@ -105,7 +105,7 @@ impl Audiences {
         Ok(driver_of(&self.read(&self.volumes, "", text(&claim["spec"], "volumeName"))?["spec"]))
     }
 
-    /// Whether the driver asks for tokens of this audience.
+    /// Whether the driver requests tokens for this audience.
     fn wants(&self, driver: Option<&str>, audience: &str) -> Result<bool, String> {
         let Some(driver) = driver.filter(|driver| !driver.is_empty()) else { return Ok(false) };
         let driver = self.read(&self.drivers, "", driver)?;
@@ -114,13 +114,13 @@ impl Audiences {
 
     fn read(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, String> {
         let found = self.objects.reader().get(kind, namespace, name);
-        // Upstream's listers name one, not all.
+        // Upstream's listers use the singular resource name in errors.
         let resource = GroupResource::new(&*kind.group, kind.kind.to_lowercase());
         found.map(|stored| stored.value()).ok_or_else(|| format!("{resource} {} not found", quote(name)))
     }
 }
 
-/// The driver that a volume names, or that serves its kind of old.
+/// The CSI driver that a volume names, or to which its in-tree type was migrated.
 fn driver_of(volume: &Value) -> Option<String> {
     if let Some(driver) = volume["csi"]["driver"].as_str() {
         return Some(driver.to_owned());

@@ -19,7 +19,7 @@ use crate::pod::{self, items, text};
 
 const VERB: &str = "request-serviceaccounts-podcertificate-signer";
 
-/// Judges the PodCertificateRequests of nodes.
+/// Validates PodCertificateRequests from nodes.
 pub(crate) struct PodCertificates {
     objects: Arc<dyn Objects>,
     authorizer: Authorizer,
@@ -41,7 +41,7 @@ impl PodCertificates {
         Self { objects, authorizer, pods, nodes, accounts }
     }
 
-    /// Whether the node may ask this.
+    /// Checks that the node may make this request.
     pub(super) async fn check(&self, node: &str, a: &Attributes<'_>) -> Result<(), Status> {
         if a.operation != Operation::Create {
             return Err(a.forbidden(format!("unexpected operation {}", a.operation.as_str())));
@@ -61,7 +61,7 @@ impl PodCertificates {
         }
         let name = format!("{}/{}", a.namespace, asked("podName"));
         let of_pod = format!("PodCertificateRequest for pod {}", quote(&name));
-        // What follows may be the cache that is late: no refusal, so that the kubelet asks again.
+        // The errors below may be caused by a stale cache. They are not Forbidden errors, so that the kubelet retries.
         let known = self.read(&self.nodes, "", node)?;
         if meta::uid(&known) != asked("nodeUID") {
             let (uid, known) = (quote(asked("nodeUID")), quote(meta::uid(&known)));
@@ -112,7 +112,7 @@ impl PodCertificates {
         if is_named {
             return Ok(());
         }
-        // Resources have no slashes.
+        // Resource names cannot contain slashes.
         let resource = signer.replace('/', ":");
         let asked = auth::Attributes {
             version: &a.kind.version,
@@ -158,7 +158,7 @@ mod tests {
         vec![object("Node", "n1", "node-uid"), object("ServiceAccount", "sa", "sa-uid"), pod]
     }
 
-    /// What is said of a request of node n1 that differs from a good one in this.
+    /// The result for a valid request from node n1 with these changes applied.
     async fn ask(change: &[(&str, &str)]) -> Result<(), String> {
         let behind = Behind::seen(objects());
         let kind = |plural| Registry::builtin().by_resource("", "v1", plural).unwrap();
@@ -176,7 +176,7 @@ mod tests {
         judge.check("n1", &write.attributes()).await.map_err(|status| status.message)
     }
 
-    /// The rules and words are those of `admitPodCertificateRequest` of Kubernetes 1.37.
+    /// The rules and messages are those of `admitPodCertificateRequest` in Kubernetes 1.37.
     #[tokio::test]
     async fn a_node_asks_for_its_own_pods_as_they_are() {
         assert_eq!(ask(&[]).await, Ok(()));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use trireme_machinery::meta;
 
-/// Labels of Kubernetes that a kubelet may set on its Node.
+/// Kubernetes labels that a kubelet may set on its Node.
 const KUBELET_LABELS: [&str; 11] = [
     "kubernetes.io/hostname",
     "topology.kubernetes.io/zone",
@@ -36,7 +36,7 @@ fn is_forbidden_label(label: &str) -> bool {
     kubernetes && !kubelets
 }
 
-/// The labels that differ and that a kubelet may not touch, joined.
+/// The changed labels that a kubelet may not modify, joined into one string.
 pub(super) fn forbidden_labels(new: &Value, old: &Value) -> String {
     let (new, old) = (meta::labels(new), meta::labels(old));
     let keys: BTreeSet<&String> = new.into_iter().chain(old).flat_map(|labels| labels.keys()).collect();

@@ -8,7 +8,7 @@ use trireme_machinery::go::quote;
 
 use crate::pod::{self, items, text};
 
-/// Volumes that refer to no object, Secrets aside.
+/// Volume types that reference no API object other than Secrets.
 const SELF_CONTAINED: [&str; 22] = [
     "awsElasticBlockStore",
     "azureDisk",
@@ -33,7 +33,7 @@ const SELF_CONTAINED: [&str; 22] = [
     "storageos",
     "vsphereVolume",
 ];
-/// Volumes and sources of projected ones, with what they refer to.
+/// Volume types and projected sources, with the resource that each references.
 const REFERRING: [(&str, &str); 7] = [
     ("csi", "csidrivers (via CSI volumes)"),
     ("glusterfs", "endpoints (via glusterFS volumes)"),
@@ -44,7 +44,7 @@ const REFERRING: [(&str, &str); 7] = [
     ("podCertificate", "podcertificates"),
 ];
 
-/// The first thing that a Pod's spec refers to; an error where that can't be told.
+/// The first resource that a Pod's spec references, or an error if that cannot be determined.
 pub(super) fn references(spec: &Value) -> Result<Option<&'static str>, String> {
     let direct = [
         (!text(spec, "serviceAccountName").is_empty(), "serviceaccounts"),

@@ -21,16 +21,16 @@ use crate::contract::Objects;
 use crate::contract::user::NODE_PREFIX;
 use crate::pod::{self, text};
 
-/// The fields of a Pod's status that name claims, which the node may then read; and upstream's words for them.
+/// The Pod status fields that name claims, which the node may then read, each with upstream's wording for errors.
 const CLAIM_STATUSES: [(&str, &str); 3] = [
     ("resourceClaimStatuses", "resource claim statues"),
     ("extendedResourceClaimStatus", "extended resource claim status"),
     ("nodeAllocatableResourceClaimStatuses", "node allocatable resource claim statuses"),
 ];
-/// The signers of the certificates that kubelets show.
+/// The signers of kubelet certificates.
 const KUBELET_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
 
-/// The plugin.
+/// The `NodeRestriction` admission plugin.
 pub(crate) struct NodeRestriction {
     objects: Arc<dyn Objects>,
     pods: Arc<Kind>,
@@ -197,7 +197,7 @@ fn own(pod: &Value, node: &str, refuse: impl FnOnce() -> Status) -> Result<(), S
     if text(&pod["spec"], "nodeName") == node { Ok(()) } else { Err(refuse()) }
 }
 
-/// A kubelet asks for no certificate in the name of another.
+/// A kubelet may not request a certificate for another node.
 fn signing_request(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
     if a.operation != Operation::Create || !KUBELET_SIGNERS.contains(&signer(a.object())) {
         return Ok(());
@@ -205,7 +205,7 @@ fn signing_request(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
     let names = subject(a.object(), &OID_X509_COMMON_NAME);
     let names = names.map_err(|why| a.forbidden(format!("unable to parse csr: {why}")))?;
     let own = format!("{NODE_PREFIX}{node}");
-    // One alone: of several, readers differ on which counts.
+    // Require exactly one CN, because parsers disagree on which of several counts.
     if names == [own.as_str()] { Ok(()) } else { Err(a.forbidden(format!("can only create a node CSR with CN={own}"))) }
 }
 

@@ -14,15 +14,15 @@ use super::{Attributes, Operation, Plugin};
 
 const ANNOTATION: &str = "scheduler.alpha.kubernetes.io/node-selector";
 const CONFIGURATION: &str = "podNodeSelectorPluginConfig";
-/// The selector of namespaces that have none.
+/// The key of the default selector, for namespaces that have none.
 const DEFAULT: &str = "clusterDefaultNodeSelector";
 
 type Labels = BTreeMap<String, String>;
 
-/// The plugin.
+/// The `PodNodeSelector` admission plugin.
 pub(crate) struct PodNodeSelector {
     namespaces: Namespaces,
-    /// What the cluster lets a namespace's Pods select, and [`DEFAULT`].
+    /// The cluster's selector allowlist per namespace, and [`DEFAULT`].
     cluster: BTreeMap<String, String>,
 }
 
@@ -33,7 +33,7 @@ impl PodNodeSelector {
         Self { namespaces, cluster: BTreeMap::new() }
     }
 
-    /// What Pods of a namespace have to select.
+    /// The node selector required of a namespace's Pods.
     async fn wanted(&self, namespace: &str) -> Result<Labels, Status> {
         let found = self.namespaces.get(namespace).await;
         let found = found.map_err(|_| Status::internal(format!("namespace {namespace} does not exist")))?.value();
@@ -66,7 +66,7 @@ fn selector(pod: &Value) -> Labels {
     chosen.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
 }
 
-/// Reads `key=value,key=value`.
+/// Parses `key=value,key=value`.
 fn parse(text: &str) -> Result<Labels, String> {
     let mut labels = Labels::new();
     for term in text.split(',').filter(|_| !text.is_empty()) {
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
     use crate::admission::testing::{Behind, Write};
 
-    /// What becomes of a Pod's selector in a namespace with this one, and the cluster's configuration.
+    /// A Pod's selector after admission, given the namespace's selector and the cluster configuration.
     async fn admitted(own: Option<&str>, cluster: Value, chosen: Value) -> Result<Value, Status> {
         let mut namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "new"}});
         if let Some(own) = own {

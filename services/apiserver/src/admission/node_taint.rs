@@ -10,7 +10,7 @@ use crate::pod::items;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
-/// The plugin.
+/// The `TaintNodesByCondition` admission plugin.
 pub(crate) struct TaintNodesByCondition;
 
 #[async_trait]

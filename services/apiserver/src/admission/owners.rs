@@ -19,23 +19,23 @@ use crate::auth::{self, Authorizer};
 /// The kinds that are served now.
 pub(crate) type Kinds = Arc<dyn Fn() -> Arc<Registry> + Send + Sync>;
 
-/// The plugin.
+/// The `OwnerReferencesPermissionEnforcement` admission plugin.
 pub(crate) struct OwnerReferencesPermissionEnforcement {
     authorizer: Authorizer,
     kinds: Kinds,
 }
 
 impl OwnerReferencesPermissionEnforcement {
-    /// Asks `authorizer`, and `kinds` what owners are.
+    /// Checks permissions with `authorizer` and resolves owner kinds with `kinds`.
     #[must_use]
     pub(crate) fn new(authorizer: Authorizer, kinds: Kinds) -> Self {
         Self { authorizer, kinds }
     }
 
-    /// Why not, if the caller may not.
+    /// The reason for the denial, if the caller is not authorized.
     async fn refusal(&self, attributes: &Attributes<'_>, question: &auth::Attributes<'_>) -> Option<String> {
         let decision = self.authorizer.authorize(attributes.context, question).await;
-        // Behind the reason upstream prints the error, whether there is one or not.
+        // Upstream prints the error after the reason, even if it is nil.
         let error = decision.error.as_deref().unwrap_or("<nil>");
         (!decision.allowed()).then(|| format!("{}, {error}", decision.reason))
     }
@@ -71,7 +71,7 @@ fn owners(object: &Value) -> &[Value] {
     tree::list(object, &["metadata", "ownerReferences"])
 }
 
-/// Owners whose deletion the object begins to hold up.
+/// The owners whose deletion the object newly blocks.
 fn blocked<'a>(new: &'a Value, old: &'a Value) -> impl Iterator<Item = OwnerReference<'a>> {
     let before: HashMap<&str, bool> =
         meta::owner_references(old).map(|owner| (owner.uid, owner.block_owner_deletion)).collect();
@@ -87,7 +87,7 @@ impl Plugin for OwnerReferencesPermissionEnforcement {
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let (new, old) = (attributes.object(), attributes.old.unwrap_or(&Value::Null));
         let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
-        // A Pod's status can't change its owners.
+        // A Pod status update cannot change its owners.
         if !writes || attributes.is_sub("", "pods", "status") || owners(new) == owners(old) {
             return Ok(());
         }
@@ -105,7 +105,7 @@ impl Plugin for OwnerReferencesPermissionEnforcement {
             }
         }
         let blocked: Vec<OwnerReference<'_>> = blocked(new, old).collect();
-        // Most who make objects for owners may do it for all of them.
+        // Most controllers that create owned objects have this permission for all owners.
         let all = finalizers("*", "*", "*").named("", "*");
         if blocked.is_empty() || self.refusal(attributes, &all).await.is_none() {
             return Ok(());
@@ -125,7 +125,7 @@ mod tests {
     use crate::admission::testing::{self, Behind, Write};
     use crate::contract::UserInfo;
 
-    /// A plugin where alice may do this in the namespace `new`.
+    /// A plugin for which alice has these rules in the namespace `new`.
     fn plugin(rules: &Value) -> OwnerReferencesPermissionEnforcement {
         let group = "rbac.authorization.k8s.io";
         let version = format!("{group}/v1");

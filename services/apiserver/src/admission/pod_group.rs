@@ -9,10 +9,10 @@ use super::{Attributes, Operation, Plugin};
 const GROUP: &str = "scheduling.k8s.io";
 const FINALIZER: &str = "scheduling.k8s.io/podgroup-protection";
 
-/// Adds the finalizer that a controller takes away when nothing refers to the group any more.
+/// Adds the finalizer that a controller removes once nothing references the group.
 ///
-/// Kubernetes 1.37 serves PodGroups only with the feature GenericWorkload, which is off by default. What a definition calls
-/// so is none.
+/// Kubernetes 1.37 serves PodGroups only with the GenericWorkload feature gate, which is off by default. A custom
+/// resource of the same name is ignored.
 pub(crate) struct PodGroupProtection;
 
 #[async_trait]

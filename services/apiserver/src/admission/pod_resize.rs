@@ -15,7 +15,7 @@ use crate::pod::text;
 
 const OS: &str = "kubernetes.io/os";
 
-/// The plugin.
+/// The `PodResizeValidator` admission plugin.
 pub(crate) struct PodResizeValidator {
     objects: Arc<dyn Objects>,
     nodes: Arc<Kind>,
@@ -29,7 +29,7 @@ impl PodResizeValidator {
     }
 }
 
-/// The node of a Pod whose spec an update changes; None where there is nothing to ask a node.
+/// The node of a Pod whose spec is being updated, or `None` if there is nothing to check against a node.
 pub(super) fn node_of_change(
     attributes: &Attributes<'_>,
     objects: &dyn Objects,

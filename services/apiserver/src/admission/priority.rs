@@ -12,7 +12,7 @@ use super::{Attributes, Operation, Plugin};
 use crate::contract::{Derived, Objects};
 use crate::pod::text;
 
-/// The plugin.
+/// The `Priority` admission plugin.
 pub(crate) struct Priority {
     objects: Arc<dyn Objects>,
     classes: Arc<Kind>,
@@ -20,7 +20,7 @@ pub(crate) struct Priority {
 }
 
 impl Priority {
-    /// Reads `classes` from the cache, and from the store before it refuses for absence.
+    /// Reads `classes` from the cache, and checks the store before rejecting a class as missing.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, classes: Arc<Kind>) -> Self {
         Self { objects, classes, default: Derived::default() }
@@ -36,7 +36,7 @@ impl Priority {
         }
     }
 
-    /// The default class; of several, the one with the lowest value.
+    /// The default class. If there are several, the one with the lowest value.
     fn default_class(&self) -> Option<Value> {
         let reader = self.objects.reader();
         self.default.now(reader, [&self.classes], |_| {
@@ -118,7 +118,7 @@ impl Plugin for Priority {
     }
 }
 
-/// An update that leaves the computed fields out means to keep them.
+/// Preserves the computed fields if an update omits them.
 fn keep(attributes: &mut Attributes<'_>) {
     let Some(old) = attributes.old else { return };
     let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec")) else { return };

@@ -12,7 +12,7 @@ use trireme_machinery::status::Status;
 use super::{Attributes, Operation, Plugin};
 use crate::pod::{self, CONTAINERS, items};
 
-/// Refuses privileged containers.
+/// Rejects privileged containers.
 pub(crate) struct NoPrivileged;
 
 #[async_trait]
@@ -35,7 +35,7 @@ impl Plugin for NoPrivileged {
     }
 }
 
-/// The privileged containers of the Pod that lies on this way.
+/// Errors for the privileged containers of the Pod at this field path.
 fn privileged(object: &Value, way: &[&'static str]) -> ErrorList {
     let (mut spec, mut path) = (object, None::<Path>);
     for step in way.iter().chain(&["spec"]) {

@@ -14,10 +14,10 @@ use crate::pod::{CONTAINERS, containers, items, text};
 
 const ALWAYS: &str = "Always";
 
-/// The plugin.
+/// The `AlwaysPullImages` admission plugin.
 pub(crate) struct AlwaysPullImages;
 
-/// Whether the write brings images to a Pod.
+/// Whether the write adds images to a Pod.
 fn applies(attributes: &Attributes<'_>) -> bool {
     if !attributes.is("", "pods") {
         return false;

@@ -24,7 +24,7 @@ use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
 use limited::Limited;
 
-/// The plugin.
+/// The `ResourceQuota` admission plugin.
 pub(crate) struct ResourceQuota {
     objects: Arc<dyn Objects>,
     quotas: Arc<Kind>,
@@ -34,16 +34,16 @@ pub(crate) struct ResourceQuota {
     limited: Limited,
 }
 
-/// What a write costs a quota that looks at it.
+/// The usage that a write adds to a matching quota.
 struct Charge<'a> {
     quota: &'a Value,
-    /// The limits that count it.
+    /// The quota's limits that apply to the object.
     limits: Vec<String>,
-    /// Nothing if it costs no more than before.
+    /// Empty if usage does not increase.
     cost: Resources,
 }
 
-/// What a request's objects are counted with.
+/// The inputs for computing the usage of a request's objects.
 struct UsageContext<'a> {
     plugin: &'a ResourceQuota,
     now: Timestamp,
@@ -65,7 +65,7 @@ impl Surroundings for UsageContext<'_> {
 }
 
 impl ResourceQuota {
-    /// Charges `quotas`; what some claims cost is told by `pods` and `device_classes`.
+    /// Charges `quotas`. The usage of some claims depends on `pods` and `device_classes`.
     #[must_use]
     pub(crate) fn new(
         objects: Arc<dyn Objects>,
@@ -77,7 +77,7 @@ impl ResourceQuota {
         Self { limits, limited: Limited::default(), objects, quotas, pods, device_classes }
     }
 
-    /// Whether the write can make the object cost more.
+    /// Whether the write can increase the object's usage.
     fn can_cost_more(attributes: &Attributes<'_>) -> bool {
         let is_update = match attributes.operation {
             Operation::Create => false,
@@ -99,7 +99,7 @@ impl ResourceQuota {
         }
     }
 
-    /// What the write costs this quota; nothing if the quota does not look at it.
+    /// The usage that the write adds to this quota; `None` if the quota does not match it.
     fn charge<'a>(
         &self,
         attributes: &Attributes<'_>,
@@ -135,7 +135,7 @@ impl ResourceQuota {
         Ok(Some(Charge { quota, limits, cost }))
     }
 
-    /// Refuses what is used without a quota that covers it, where that is not wanted.
+    /// Rejects the use of limited resources that no quota covers.
     fn check_limited(
         &self,
         attributes: &Attributes<'_>,
@@ -160,14 +160,14 @@ impl ResourceQuota {
         self.limited.check(attributes, evaluator, &cost, quotas, &covered)
     }
 
-    /// The quota's usage with the cost on top, if that fits.
+    /// The quota's usage plus the cost, or an error if that exceeds the quota.
     fn with_cost(attributes: &Attributes<'_>, quota: &Value, cost: &Resources) -> Result<Resources, Status> {
         let (hard, mut used) = (resources::read(&quota["status"]["hard"]), resources::read(&quota["status"]["used"]));
         let before = used.clone();
         resources::add(&mut used, cost);
         let exceeded: Vec<&String> =
             cost.keys().filter(|name| hard.get(*name).is_some_and(|hard| used[*name] > *hard)).collect();
-        // What a status tells has happened already.
+        // A status update reports usage that already exists.
         if exceeded.is_empty() || attributes.subresource == "status" {
             return Ok(used);
         }
@@ -224,7 +224,7 @@ impl Plugin for ResourceQuota {
                 .await;
             match charged {
                 Ok(_) => {}
-                // A quota that is gone limits nothing.
+                // A deleted quota imposes no limit.
                 Err(status) if status.is_not_found() => {}
                 Err(status) => return Err(status),
             }
@@ -245,7 +245,7 @@ mod tests {
         ResourceQuota::new(behind, quotas, pods, kind("resource.k8s.io", "deviceclasses"))
     }
 
-    /// The cases of upstream's tests of `LimitedResources`, all without room to use anything.
+    /// The cases of upstream's `LimitedResources` tests, all with no quota left.
     #[tokio::test]
     async fn what_is_limited_needs_a_quota_that_covers_it() {
         let judge = async |limited: Value, spec: Value, priority: &str| {

@@ -7,56 +7,56 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// What is known of the rounds of one write.
+/// The reinvocation state of one write.
 #[derive(Debug, Default)]
 pub(crate) struct Reinvocation {
     /// Whether this is the second round.
     pub(crate) is_second: bool,
-    /// Whether there has to be one.
+    /// Whether a second round is needed.
     pub(crate) wanted: bool,
     /// Which webhooks were called.
     pub(crate) webhooks: Called,
-    /// Which policies were asked.
+    /// Which policies were evaluated.
     pub(crate) policies: Called,
 }
 
-/// Who was called, of the webhooks or of the policies.
+/// Tracks which webhooks, or which policies, were called.
 #[derive(Debug, Default)]
 pub(crate) struct Called {
-    /// The object as they left it after the first round.
+    /// The object after their first round.
     left: Option<Value>,
-    /// Who asks to be called again if something changes from now on.
+    /// Those to reinvoke if the object changes from now on.
     waiting: BTreeSet<String>,
-    /// Who is called in the second round.
+    /// Those to call in the second round.
     due: BTreeSet<String>,
 }
 
 // === impl Called ===
 
 impl Called {
-    /// Begins the second round: other plugins may have changed the object since.
+    /// Begins the second round. Other plugins may have changed the object in between.
     pub(crate) fn resume(&mut self, object: &Value) {
         if self.left.take().is_none_or(|left| left != *object) {
             self.changed();
         }
     }
 
-    /// Ends the first round. Where nobody waits for changes, there is nothing to compare with.
+    /// Ends the first round. The object is saved for comparison only if something wants reinvocation.
     pub(crate) fn pause(&mut self, object: &Value) {
         self.left = (!self.waiting.is_empty()).then(|| object.clone());
     }
 
-    /// The object has changed: whoever was called before is due.
+    /// Marks those called so far for reinvocation, because the object changed.
     pub(crate) fn changed(&mut self) {
         self.due.append(&mut self.waiting);
     }
 
-    /// Notes one who was called and wants to hear of later changes.
+    /// Records a webhook or policy that was called and wants reinvocation after later changes.
     pub(crate) fn await_changes(&mut self, id: &str) {
         self.waiting.insert(id.to_owned());
     }
 
-    /// Whether one is called in the second round.
+    /// Whether `id` is called in the second round.
     #[must_use]
     pub(crate) fn is_due(&self, id: &str) -> bool {
         self.due.contains(id)
@@ -79,7 +79,7 @@ mod tests {
         called.resume(&json!({"a": 1}));
         assert!(called.is_due("first") && !called.is_due("second") && !called.is_due("third"));
         called.pause(&json!({"a": 1}));
-        // A plugin of the API server's own came in between.
+        // A built-in plugin changed the object in between.
         called.resume(&json!({"a": 2}));
         assert!(called.is_due("second"));
     }

@@ -10,7 +10,7 @@ use trireme_machinery::gvk::GroupVersionKind;
 use super::Attributes;
 use crate::contract::UserInfo;
 
-/// Who does what to which object.
+/// The user, operation and target of an admission request.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Request<'a> {
@@ -46,7 +46,7 @@ struct Named<'a> {
 // === impl Request ===
 
 impl<'a> Request<'a> {
-    /// A write, judged as one of an object of `kind` through `resource`: the written ones, or equivalent ones.
+    /// Describes a write as one of `kind` through `resource`, which are the requested ones or equivalents.
     pub(super) fn new(attributes: &'a Attributes<'_>, resource: &'a Kind, kind: &'a GroupVersionKind) -> Self {
         Self {
             kind: Named::kind(kind),

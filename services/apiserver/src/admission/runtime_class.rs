@@ -14,14 +14,14 @@ use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
 use crate::pod::items;
 
-/// The plugin.
+/// The `RuntimeClass` admission plugin.
 pub(crate) struct RuntimeClass {
     objects: Arc<dyn Objects>,
     classes: Arc<Kind>,
 }
 
 impl RuntimeClass {
-    /// Reads `classes` from the cache, and from the store before it refuses for absence.
+    /// Reads `classes` from the cache, and checks the store before rejecting a class as missing.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, classes: Arc<Kind>) -> Self {
         Self { objects, classes }

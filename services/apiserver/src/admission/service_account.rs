@@ -17,18 +17,18 @@ const DEFAULT: &str = "default";
 const VOLUME: &str = "kube-api-access-";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const ENFORCE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
-/// How long the default account of a new namespace is waited for: a controller makes it.
+/// How many times to look for a new namespace's default service account, which a controller creates.
 const DEFAULT_ATTEMPTS: u32 = 10;
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The plugin.
+/// The `ServiceAccount` admission plugin.
 pub(crate) struct ServiceAccount {
     objects: Arc<dyn Objects>,
     accounts: Arc<Kind>,
 }
 
 impl ServiceAccount {
-    /// Reads `accounts` from the cache, and from the store before it refuses for absence.
+    /// Reads `accounts` from the cache, and checks the store before rejecting an account as missing.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, accounts: Arc<Kind>) -> Self {
         Self { objects, accounts }
@@ -135,7 +135,7 @@ fn check_mirror(spec: &Value) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Mounts a projected volume of token, CA and namespace into every container that has nothing in that place.
+/// Mounts a projected volume with the token, CA and namespace into every container that has no mount at that path.
 fn mount_token(spec: &mut Value) {
     let existing = items(&spec["volumes"]).map(|volume| text(volume, "name")).find(|name| name.starts_with(VOLUME));
     let (volume, is_new) = match existing {
@@ -172,7 +172,7 @@ fn token_source() -> Value {
     })
 }
 
-/// Refuses secrets that the account does not list, where the account asks for that.
+/// Rejects secrets that the service account does not list, if it enforces mountable secrets.
 fn limit_secrets(account: &Value, spec: &Value, lists: &[&'static str]) -> Result<(), String> {
     if !matches!(meta::annotation(account, ENFORCE_SECRETS), Some("true" | "True" | "TRUE" | "1" | "t" | "T")) {
         return Ok(());
@@ -256,7 +256,7 @@ mod tests {
         assert!(why.starts_with("container c with envFrom referencing secret.secretName=\"bad\""), "{why}");
     }
 
-    /// Upstream's `Admit` ends in `Validate`, so no webhook is asked about such a Pod.
+    /// Upstream's `Admit` ends by calling `Validate`, so no webhook is called for such a Pod.
     #[tokio::test]
     async fn forbidden_secrets_are_refused_while_mutating() {
         let metadata = json!({"name": DEFAULT, "namespace": "new", "annotations": {ENFORCE_SECRETS: "true"}});

@@ -17,7 +17,7 @@ const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 const BETA_DEFAULT_CLASS: &str = "storageclass.beta.kubernetes.io/is-default-class";
 const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
-/// Gives a claim without a class the default one.
+/// Sets the default class on a claim that has none.
 pub(crate) struct DefaultStorageClass {
     objects: Arc<dyn Objects>,
     classes: Arc<Kind>,
@@ -54,7 +54,7 @@ impl Plugin for DefaultStorageClass {
     }
 }
 
-/// Adds the finalizer that a controller takes away when nothing uses the object any more.
+/// Adds the finalizer that a controller removes once the object is no longer in use.
 pub(crate) struct StorageObjectInUseProtection;
 
 #[async_trait]
@@ -80,7 +80,7 @@ impl Plugin for StorageObjectInUseProtection {
     }
 }
 
-/// Lets a claim grow if its class says that it can.
+/// Allows a claim to expand only if its class allows expansion.
 pub(crate) struct PersistentVolumeClaimResize {
     objects: Arc<dyn Objects>,
     classes: Arc<Kind>,

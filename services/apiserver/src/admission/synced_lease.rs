@@ -8,10 +8,10 @@ use trireme_machinery::status::Status;
 
 use super::{Attributes, Plugin};
 
-/// Whose Leases' names begin with what.
+/// Users and the name prefixes of their Leases.
 const OWN: [(&str, &str); 2] = [("system:kube-proxy", "trireme-proxy-"), ("system:kube-dns", "trireme-dns-")];
 
-/// The plugin.
+/// The `SyncedLease` admission plugin.
 pub(crate) struct SyncedLease;
 
 #[async_trait]

@@ -19,11 +19,11 @@ use crate::contract::user::MASTERS;
 use crate::contract::{Context, Objects, Reader, RequestInfo, Stored, UserInfo};
 use crate::storage::codec::Codec;
 
-/// A store and what the cache has seen of it.
+/// A store and its possibly stale cache.
 pub(crate) struct Behind {
     store: Arc<testing::Objects>,
     cache: Arc<testing::Objects>,
-    /// The recent events, to detect repetitions. No I/O.
+    /// How many times `catch_up` was called.
     pub(crate) waits: AtomicUsize,
     made: Mutex<Vec<Value>>,
 }
@@ -35,19 +35,19 @@ impl Behind {
         Arc::new(Self { cache: store.clone(), store, waits: AtomicUsize::default(), made: Mutex::default() })
     }
 
-    /// A cache that has seen nothing of this yet.
+    /// A cache that has not seen these objects yet.
     pub(crate) fn unseen(objects: Vec<Value>) -> Arc<Self> {
         let store = testing::Objects::of(objects);
         Arc::new(Self { store, cache: Arc::default(), waits: AtomicUsize::default(), made: Mutex::default() })
     }
 
-    /// What plugins created.
+    /// The objects that plugins created.
     pub(crate) fn made(&self) -> Vec<Value> {
         self.made.lock().clone()
     }
 }
 
-/// A write, for plugins to judge: in the namespace `new`, unless the object names one.
+/// A write to admit. It is in the namespace `new` unless the object names one.
 pub(crate) struct Write {
     pub(crate) context: Context,
     kind: Arc<Kind>,
@@ -59,46 +59,46 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// Makes an object of a kind.
+    /// A create of the given kind.
     pub(crate) fn of(kind: Arc<Kind>, object: Value) -> Self {
         let named = meta::namespace(&object);
         let namespace = if kind.namespaced && named.is_empty() { "new" } else { named }.to_owned();
         Self { context: Context::internal("test"), kind, subresource: "", namespace, object, old: None, dry_run: false }
     }
 
-    /// An administrator makes an object of the kind that it names.
+    /// A create by an administrator, of the kind that the object names.
     pub(crate) fn by_admin(object: Value) -> Self {
         let gvk = meta::gvk(&object);
         let kind = Registry::builtin().by_kind(&gvk.group, &gvk.version, &gvk.kind).unwrap();
         Self::of(kind, object).by(UserInfo::new("admin", &[MASTERS]))
     }
 
-    /// Makes an object of a built-in kind.
+    /// A create of a built-in kind.
     pub(crate) fn create(group: &str, resource: &str, object: Value) -> Self {
         Self::of(Registry::builtin().by_resource(group, "v1", resource).unwrap(), object)
     }
 
-    /// Changes an object.
+    /// An update.
     pub(crate) fn update(group: &str, resource: &str, old: Value, new: Value) -> Self {
         Self { old: Some(old), ..Self::create(group, resource, new) }
     }
 
-    /// The same through a subresource.
+    /// Sets the subresource.
     pub(crate) fn sub(self, subresource: &'static str) -> Self {
         Self { subresource, ..self }
     }
 
-    /// The same by somebody else.
+    /// Sets the user.
     pub(crate) fn by(self, user: UserInfo) -> Self {
         Self { context: Context::new(RequestInfo::default(), user), ..self }
     }
 
-    /// The same without effect.
+    /// Makes it a dry run.
     pub(crate) fn dry(self) -> Self {
         Self { dry_run: true, ..self }
     }
 
-    /// It as plugins see it.
+    /// The write's admission attributes.
     pub(crate) fn attributes(&mut self) -> Attributes<'_> {
         let is_new = self.old.is_none();
         Attributes {
@@ -117,29 +117,29 @@ impl Write {
         }
     }
 
-    /// What a plugin makes of it.
+    /// Runs a plugin's mutating phase and returns the object.
     pub(crate) async fn mutate(mut self, plugin: &dyn Plugin) -> Result<Value, Status> {
         plugin.mutate(&mut self.attributes()).await?;
         Ok(self.object)
     }
 
-    /// What a plugin says of it.
+    /// Runs a plugin's validating phase.
     pub(crate) async fn validate(mut self, plugin: &dyn Plugin) -> Result<(), Status> {
         plugin.validate(&self.attributes()).await
     }
 }
 
-/// What a plugin says of a new Pod in the namespace `new`.
+/// Validates a new Pod in the namespace `new`.
 pub(crate) async fn validate_pod(plugin: &dyn Plugin, pod: Value) -> Result<(), Status> {
     Write::create("", "pods", pod).validate(plugin).await
 }
 
-/// A node's kubelet.
+/// The user of a node's kubelet.
 pub(crate) fn node(name: &str) -> UserInfo {
     UserInfo::new(format!("system:node:{name}"), &["system:nodes"])
 }
 
-/// The authorizers over what the cache has.
+/// An authorizer over the cached objects.
 pub(crate) fn authorizer(behind: &Behind) -> Authorizer {
     let reader: Arc<dyn Reader> = behind.cache.clone();
     let registry = Registry::builtin();

@@ -21,11 +21,11 @@ const DEFAULTS: &str = "scheduler.alpha.kubernetes.io/defaultTolerations";
 const ALLOWED: &str = "scheduler.alpha.kubernetes.io/tolerationsWhitelist";
 const MEMORY_PRESSURE: &str = "node.kubernetes.io/memory-pressure";
 
-/// The plugin.
+/// The `PodTolerationRestriction` admission plugin.
 pub(crate) struct PodTolerationRestriction {
     namespaces: Namespaces,
     pods: Arc<Kind>,
-    /// What holds where a namespace says nothing.
+    /// The defaults for namespaces without annotations.
     cluster: Cluster,
 }
 
@@ -36,7 +36,7 @@ struct Cluster {
     whitelist: Vec<Typed>,
 }
 
-/// One toleration; what it leaves out is empty.
+/// A toleration, with omitted fields empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Toleration<'a> {
     key: &'a str,
@@ -54,7 +54,7 @@ impl<'a> Toleration<'a> {
         Self { key, operator, value, effect, seconds: toleration["tolerationSeconds"].as_i64() }
     }
 
-    /// Whether it tolerates all that the other does.
+    /// Whether it tolerates everything that `other` does.
     fn covers(self, other: Self) -> bool {
         let any_key = self.key.is_empty() && self.operator == "Exists";
         if self == other {
@@ -77,9 +77,9 @@ impl<'a> Toleration<'a> {
     }
 }
 
-/// All of both, without those that another one covers.
+/// The union of both lists, without tolerations that another one covers.
 pub(super) fn merge(own: &Value, more: Vec<Value>) -> Vec<Value> {
-    /// Each is compared with each. Where that takes too long all stay, which tolerates the same.
+    /// The comparison is quadratic. Above this limit all are kept, which tolerates the same taints.
     const MOST_COMPARED: usize = 500;
     let all: Vec<Value> = items(own).cloned().chain(more).collect();
     if all.len() > MOST_COMPARED {
@@ -97,7 +97,7 @@ pub(super) fn merge(own: &Value, more: Vec<Value>) -> Vec<Value> {
     merged
 }
 
-/// Tolerations as objects have them: without what is empty.
+/// Converts tolerations to JSON, omitting empty fields.
 fn plain(tolerations: Vec<Typed>) -> Vec<Value> {
     let plain = |toleration: Typed| {
         let mut value = serde_json::to_value(toleration).unwrap_or_default();
@@ -109,7 +109,7 @@ fn plain(tolerations: Vec<Typed>) -> Vec<Value> {
     tolerations.into_iter().map(plain).collect()
 }
 
-/// What a namespace's annotation says, if it has it.
+/// The tolerations in a namespace's annotation, if it is set.
 fn annotated(namespace: &Value, annotation: &str) -> Result<Option<Vec<Value>>, Status> {
     match meta::annotation(namespace, annotation) {
         None => Ok(None),
@@ -124,7 +124,7 @@ fn annotated(namespace: &Value, annotation: &str) -> Result<Option<Vec<Value>>, 
 // === impl PodTolerationRestriction ===
 
 impl PodTolerationRestriction {
-    /// Reads the annotations of these namespaces; `pods` says what tolerations may look like.
+    /// Reads the annotations of `namespaces`. The `pods` kind is used to validate tolerations.
     #[must_use]
     pub(crate) fn new(namespaces: Namespaces, pods: Arc<Kind>) -> Self {
         Self { namespaces, pods, cluster: Cluster::default() }
@@ -138,7 +138,7 @@ impl PodTolerationRestriction {
         }
     }
 
-    /// What is wrong with tolerations, in the words that a Pod with them would get.
+    /// Validates tolerations, with the errors that a Pod would get for them.
     fn check(&self, name: &str, tolerations: &[Typed]) -> Vec<field::Error> {
         let spec = json!({"tolerations": plain(tolerations.to_vec())});
         let pod = json!({"metadata": {"name": "p"}, "spec": spec});
@@ -228,7 +228,7 @@ mod tests {
         json!({"key": "testKey", "operator": "Equal", "value": value, "effect": "NoSchedule"})
     }
 
-    /// What becomes of a Pod's tolerations where the namespace has these annotations, and the cluster this configuration.
+    /// A Pod's tolerations after admission, given the namespace's annotations and the cluster configuration.
     async fn admitted(annotations: Value, cluster: Value, container: Value, own: Value) -> Result<Value, Status> {
         let metadata = json!({"name": "new", "annotations": annotations});
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata});

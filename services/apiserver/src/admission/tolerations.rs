@@ -13,9 +13,9 @@ use crate::pod::{items, text};
 
 const TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
-/// The plugin.
+/// The `DefaultTolerationSeconds` admission plugin.
 pub(crate) struct DefaultTolerationSeconds {
-    /// How long on one that is not ready, and on one that is unreachable.
+    /// The toleration seconds for not-ready nodes and for unreachable nodes.
     pub(crate) seconds: [i64; 2],
 }
 
@@ -50,7 +50,7 @@ fn add_defaults(spec: &mut Value, seconds: [i64; 2]) {
     }
 }
 
-/// Lets Pods on the nodes whose devices they ask for.
+/// Adds tolerations for the extended resources that a Pod requests.
 pub(crate) struct ExtendedResourceToleration;
 
 #[async_trait]
@@ -77,7 +77,7 @@ impl Plugin for ExtendedResourceToleration {
     }
 }
 
-/// Whether a resource is none of Kubernetes' own, as `example.com/gpu`.
+/// Whether a resource is an extended resource, such as `example.com/gpu`.
 fn is_extended(resource: &str) -> bool {
     let native = !resource.contains('/') || resource.contains("kubernetes.io/");
     !native

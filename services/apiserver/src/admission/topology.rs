@@ -12,7 +12,7 @@ use crate::contract::Objects;
 
 const LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
 
-/// The plugin.
+/// The `PodTopologyLabels` admission plugin.
 pub(crate) struct PodTopologyLabels {
     objects: Arc<dyn Objects>,
     nodes: Arc<Kind>,
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
     use crate::admission::testing::{Behind, Write};
 
-    /// Upstream's plugin passes over the old resource `bindings`.
+    /// Upstream's plugin skips the legacy `bindings` resource.
     #[tokio::test]
     async fn pods_and_their_binding_subresource_get_the_zone() {
         let metadata = json!({"name": "n", "labels": {"topology.kubernetes.io/zone": "z", "other": "o"}});

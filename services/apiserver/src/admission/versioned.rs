@@ -13,38 +13,38 @@ use super::Attributes;
 use super::matching::Matched;
 use crate::conversion::Converter;
 
-/// What they are shown.
+/// The objects shown to a webhook or policy.
 pub(super) struct Seen<'a> {
-    /// The object that will be; None on delete.
+    /// The new object; `None` on delete.
     pub(super) object: Option<Shown<'a>>,
-    /// The object that is; None on create.
+    /// The existing object; `None` on create.
     pub(super) old: Option<Shown<'a>>,
 }
 
-/// An object as somebody is shown it.
+/// An object as shown to a webhook or policy.
 #[derive(Debug, Clone)]
 pub(super) enum Shown<'a> {
-    /// As it was written.
+    /// In the request's version.
     Own(&'a Value),
-    /// In another version.
+    /// Converted to another version.
     Converted(Arc<Value>),
 }
 
-/// The objects of a write in versions other than its own: each is converted once for all who ask for that version.
+/// A write's objects in other versions. Each is converted once per version.
 #[derive(Debug, Default)]
 pub(crate) struct Versions {
     new: Known,
     old: Known,
 }
 
-/// One object in the versions that were asked for.
+/// One object in the versions requested so far.
 #[derive(Debug, Default)]
 struct Known(Mutex<Vec<(GroupVersionKind, Arc<Value>)>>);
 
 // === impl Seen ===
 
 impl<'a> Seen<'a> {
-    /// The objects as the rule has them that matched.
+    /// The objects in the version of the matching rule.
     pub(super) async fn new(
         converter: &Converter,
         matched: &Matched,
@@ -81,7 +81,7 @@ impl Deref for Shown<'_> {
 }
 
 impl Shown<'_> {
-    /// The object, to be changed.
+    /// An owned copy, for mutation.
     pub(super) fn into_owned(self) -> Value {
         match self {
             Self::Own(object) => object.clone(),
@@ -93,7 +93,7 @@ impl Shown<'_> {
 // === impl Versions ===
 
 impl Versions {
-    /// The new object may be another one now.
+    /// Drops the conversions of the new object, which may have changed.
     pub(super) fn forget(&self) {
         self.new.0.lock().clear();
     }
@@ -102,7 +102,7 @@ impl Versions {
 // === impl Known ===
 
 impl Known {
-    /// `object`, which is of `from`, as the rule has it that matched.
+    /// Converts `object` from `from` to the version of the matching rule.
     async fn get(
         &self,
         converter: &Converter,

@@ -2,14 +2,14 @@
 
 use serde_json::{Map, Value, json};
 
-/// A version's entry of an aggregated document.
+/// Finds a version's entry in an aggregated discovery document.
 pub(crate) fn find(list: &Value, group: &str, version: &str) -> Value {
     let groups = list["items"].as_array().into_iter().flatten();
     let mut versions = groups
         .filter(|item| item["metadata"]["name"].as_str().unwrap_or_default() == group)
         .flat_map(|item| item["versions"].as_array().into_iter().flatten());
     let mut entry = versions.find(|known| known["version"] == version).cloned().unwrap_or_else(|| json!({}));
-    // Old clients fall over where none is.
+    // Old clients crash if it is missing.
     for resource in entry.get_mut("resources").and_then(Value::as_array_mut).into_iter().flatten() {
         let subresources = resource.get_mut("subresources").and_then(Value::as_array_mut);
         subresources.into_iter().flatten().for_each(ensure_kind);
@@ -19,7 +19,7 @@ pub(crate) fn find(list: &Value, group: &str, version: &str) -> Value {
 }
 
 fn ensure_kind(resource: &mut Value) {
-    // What another server sends need not be an object.
+    // Another server's response may not be an object.
     if let Some(resource) = resource.as_object_mut()
         && !resource.get("responseKind").is_some_and(Value::is_object)
     {
@@ -27,7 +27,7 @@ fn ensure_kind(resource: &mut Value) {
     }
 }
 
-/// The resources of an `APIResourceList`, with what is below each.
+/// Converts the resources of an `APIResourceList`, each with its subresources.
 pub(crate) fn converted(list: &Value) -> Vec<Value> {
     let mut all: Vec<Value> = Vec::new();
     for resource in list["resources"].as_array().into_iter().flatten() {

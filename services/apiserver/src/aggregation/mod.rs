@@ -34,12 +34,12 @@ use crate::outbound::dial::{Body, Endpoint, authority, empty};
 use crate::outbound::service::Way;
 use crate::required_kinds;
 
-/// How long a connection may take to stand.
+/// The connection timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How large a document of another server may be.
+/// The maximum size of a document from an aggregated server.
 const MOST: usize = 64 << 20;
 
-/// What may stand in a header's name, and so in a key of `extra`, as it is (RFC 9110, token).
+/// The characters that need no escaping in a header name, and therefore in a key of `extra` (RFC 9110, token).
 const TOKEN: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'!')
     .remove(b'#')
@@ -56,7 +56,7 @@ const TOKEN: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'|')
     .remove(b'~');
 
-/// Knows the other servers. Cheap to clone.
+/// Tracks the aggregated API servers. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Aggregation {
     inner: Arc<Inner>,
@@ -74,7 +74,7 @@ struct Inner {
 // === impl Aggregation ===
 
 impl Aggregation {
-    /// From the flags.
+    /// Creates the aggregator from the flags.
     pub(crate) fn new(reader: Arc<dyn Reader>, registry: &Registry, config: &Config) -> Result<Self, Error> {
         let identity = match (&config.proxy_client_cert_file, &config.proxy_client_key_file) {
             (Some(certificate), Some(key)) => Some(Identity::from_files(certificate, key)?),
@@ -90,20 +90,20 @@ impl Aggregation {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// What the others say of their kinds.
+    /// What the aggregated servers report about their kinds.
     #[must_use]
     pub(crate) fn remotes(&self) -> Arc<ArcSwap<Remotes>> {
         self.inner.remotes.clone()
     }
 
-    /// The other servers, as the APIServices have them now.
+    /// The aggregated servers, according to the current APIServices.
     #[must_use]
     pub(crate) fn servers(&self) -> Arc<[Arc<Server>]> {
         let Inner { reader, api_services, identity, known, .. } = &*self.inner;
         known.now(&**reader, [api_services], |before| {
             let objects = reader.list(api_services, None);
             let servers = objects.iter().filter_map(|object| Server::of(&object.value(), identity.as_ref()));
-            // One whose APIService says the same stays the same: nobody need ask it again.
+            // Reuse a server whose APIService is unchanged, so that it need not be queried again.
             let kept = |server: Server| match before.iter().find(|known| known.is(&server)) {
                 Some(known) => known.clone(),
                 None => Arc::new(server),
@@ -112,7 +112,7 @@ impl Aggregation {
         })
     }
 
-    /// Who answers what is asked at a path, if not this server.
+    /// Returns the aggregated server that serves a path, if any.
     #[must_use]
     pub(crate) fn behind(&self, path: &str) -> Option<Arc<Server>> {
         let document = path.strip_prefix("/openapi/v3");
@@ -127,17 +127,17 @@ impl Aggregation {
         let has_document = || self.inner.remotes.load().get(group, version).is_some_and(|it| it.document.is_some());
         let servers = self.servers();
         let server = servers.iter().find(|server| server.group == group && server.version == version)?;
-        // What it does not have is made here of what it has.
+        // A document that the server lacks is generated here from those it has.
         (document.is_none() || has_document()).then(|| server.clone())
     }
 
-    /// An address of the server: one of those behind its Service that are ready.
+    /// Returns the address of one ready endpoint of the server's Service.
     pub(crate) fn locate(&self, server: &Server) -> Result<Address, Status> {
         let (host, port) = server.service.locate(&*self.inner.reader)?;
         Ok(Address { host, port })
     }
 
-    /// What of the cluster decides about the way to a server.
+    /// The cluster state that determines how a server is reached.
     #[must_use]
     pub(crate) fn way(&self, server: &Server) -> Way {
         server.service.way(&*self.inner.reader)
@@ -151,19 +151,19 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Host and port as a URL has them.
+    /// The host and port in URL form.
     #[must_use]
     pub(crate) fn authority(&self) -> String {
         authority(&self.host, self.port)
     }
 
-    /// A path there as clients are told it.
+    /// The URL of a path at this address, as reported to clients.
     #[must_use]
     pub(crate) fn url(&self, path: &str) -> String {
         format!("https://{}{path}", self.authority())
     }
 
-    /// Asks the server there in this one's own name. What goes wrong is told in upstream's words.
+    /// Sends a request to the server under this API server's own identity. Errors use upstream's wording.
     pub(crate) async fn ask(
         &self,
         server: &Server,
@@ -188,7 +188,7 @@ impl Address {
         }
     }
 
-    /// Sends a request to the server there.
+    /// Sends a request to the server at the address.
     pub(crate) async fn send(
         &self,
         server: &Server,
@@ -205,7 +205,7 @@ impl Address {
     }
 }
 
-/// The headers that say to another server who asks.
+/// The headers that pass the user's identity to an aggregated server.
 #[must_use]
 pub(crate) fn identity_headers(user: &UserInfo) -> HeaderMap {
     let mut headers = HeaderMap::new();

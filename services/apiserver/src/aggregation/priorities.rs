@@ -1,6 +1,6 @@
 //! The order of groups and versions. Clients resolve an ambiguous name to the first group that has it.
 
-/// The groups that this server has of its own, with their versions, the group's priority and the version's in it.
+/// This server's built-in groups: group, version, group priority, and version priority.
 pub(crate) const OWN: [(&str, &str, i64, i64); 23] = [
     ("", "v1", 18_000, 1),
     ("apps", "v1", 17_800, 15),
@@ -24,11 +24,11 @@ pub(crate) const OWN: [(&str, &str, i64, i64); 23] = [
     ("resource.k8s.io", "v1", 16_200, 21),
     ("flowcontrol.apiserver.k8s.io", "v1", 16_100, 21),
     ("storagemigration.k8s.io", "v1", 15_800, 15),
-    // It has no APIService, and stands before all others.
+    // It has no APIService, and precedes all other groups.
     ("apiregistration.k8s.io", "v1", 20_000, 0),
 ];
 
-/// The priorities of what definitions define.
+/// The priorities of groups and versions defined by CRDs.
 pub(crate) const CUSTOM: (i64, i64) = (1000, 100);
 
 /// The priorities of a group and version of this server.

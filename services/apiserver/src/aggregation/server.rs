@@ -16,7 +16,7 @@ use crate::outbound::trust;
 /// discovery, and with it namespace deletion and garbage collection.
 const DISCOVERY_ANNOTATION: &str = "trireme.dev/discovery";
 
-/// A server that answers for a group and version.
+/// An aggregated API server for one group and version.
 pub(crate) struct Server {
     /// The APIService's name.
     pub(crate) name: String,
@@ -24,26 +24,26 @@ pub(crate) struct Server {
     pub(crate) group: String,
     /// The version.
     pub(crate) version: String,
-    /// How far up the group stands.
+    /// The group's priority.
     pub(crate) group_priority: i64,
-    /// How far up the version stands in its group.
+    /// The version's priority within its group.
     pub(crate) version_priority: i64,
-    /// The Service that leads to it.
+    /// The Service in front of it.
     pub(crate) service: ServiceReference,
-    /// Whether it is known to answer.
+    /// Whether it is known to be available.
     pub(crate) available: bool,
     /// The resources that the APIService declares, if it does.
     pub(crate) discovery: Option<Value>,
-    /// All that the APIService says.
+    /// The APIService's spec.
     pub(crate) spec: Value,
-    /// How it is spoken to, or why it can't be.
+    /// The TLS client configuration, or why it could not be built.
     pub(super) tls: Result<Arc<ClientConfig>, String>,
 }
 
 // === impl Server ===
 
 impl Server {
-    /// The server that an APIService names; None: this one answers.
+    /// Returns the server that an APIService refers to, or `None` if it is served locally.
     pub(super) fn of(api_service: &Value, identity: Option<&Identity>) -> Option<Self> {
         let spec = &api_service["spec"];
         let service = ServiceReference::read(&spec["service"])?;
@@ -62,7 +62,7 @@ impl Server {
         })
     }
 
-    /// Whether both say the same: all else follows from these.
+    /// Whether both have the same configuration. All other fields derive from those compared.
     pub(super) fn is(&self, other: &Self) -> bool {
         (&self.name, self.available, &self.spec, &self.discovery)
             == (&other.name, other.available, &other.spec, &other.discovery)

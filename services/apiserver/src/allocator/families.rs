@@ -16,7 +16,7 @@ const SINGLE: &str = "SingleStack";
 const REQUIRE: &str = "RequireDualStack";
 const PREFER: &str = "PreferDualStack";
 
-/// The families of a Service.
+/// The IP families of a Service.
 pub(super) fn of(service: &Value) -> Vec<String> {
     tree::texts(service, &["spec", "ipFamilies"])
 }
@@ -33,7 +33,8 @@ fn has_selector(service: &Value) -> bool {
     service["spec"]["selector"].as_object().is_some_and(|selector| !selector.is_empty())
 }
 
-/// Completes families and policy, and refuses what the cluster or the Service's own addresses contradict.
+/// Fills in the IP families and family policy, and rejects values that conflict with the cluster or the Service's own
+/// addresses.
 pub(super) fn settle(service: &mut Value, old: Option<&Value>, ranges: &[AddressRange]) -> Result<(), Status> {
     if !has_cluster_ip(service) || old.is_some_and(|old| prefers_as_before(service, old)) {
         return Ok(());
@@ -44,7 +45,7 @@ pub(super) fn settle(service: &mut Value, old: Option<&Value>, ranges: &[Address
         let default = if selectorless { REQUIRE } else { SINGLE };
         service["spec"]["ipFamilyPolicy"] = json!(if before.is_empty() { default } else { &before });
     }
-    // Addresses and families that are wrong in themselves are the validation's to refuse.
+    // Malformed addresses and families are left for validation to reject.
     if !well_formed(service) {
         return Ok(());
     }
@@ -62,7 +63,7 @@ pub(super) fn settle(service: &mut Value, old: Option<&Value>, ranges: &[Address
     if families.is_empty() {
         families.push(ranges.first().map_or("IPv4", AddressRange::family).to_owned());
     }
-    // Without a selector, endpoints may be of both families, whatever the cluster has.
+    // Without a selector, endpoints may be of both families, whatever the cluster supports.
     if policy(service) != SINGLE && families.len() == 1 && (selectorless || ranges.len() == 2) {
         families.push(other(&families[0]).to_owned());
     }
@@ -70,7 +71,7 @@ pub(super) fn settle(service: &mut Value, old: Option<&Value>, ranges: &[Address
     Ok(())
 }
 
-/// A Service of one stack has neither two addresses nor two families.
+/// Checks that a single-stack Service has neither two addresses nor two families.
 fn one_stack(service: &Value, errors: &mut ErrorList) {
     if policy(service) != SINGLE {
         return;
@@ -83,7 +84,7 @@ fn one_stack(service: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// The families that a Service names, and after them those of its further addresses.
+/// The families that a Service specifies, followed by those of its additional addresses.
 fn named(service: &Value, ranges: &[AddressRange], errors: &mut ErrorList) -> Vec<String> {
     let (mut families, ips) = (of(service), cluster_ips(service));
     for (index, ip) in ips.iter().enumerate().take_while(|(_, ip)| *ip != "None") {
@@ -104,7 +105,7 @@ fn named(service: &Value, ranges: &[AddressRange], errors: &mut ErrorList) -> Ve
     families
 }
 
-/// What a Service asks for and the cluster has not.
+/// Returns errors for what a Service requests and the cluster does not support.
 fn unavailable(service: &Value, families: &[String], ranges: &[AddressRange]) -> ErrorList {
     let mut errors = ErrorList::new();
     if policy(service) == REQUIRE && ranges.len() < 2 {
@@ -122,7 +123,7 @@ fn is_configured(family: &str, ranges: &[AddressRange]) -> bool {
     ranges.iter().any(|range| range.family() == family)
 }
 
-/// A Service that prefers two stacks and names what it had stays as it is, whatever the cluster has by now.
+/// A PreferDualStack Service that specifies its previous values stays unchanged, whatever the cluster now supports.
 fn prefers_as_before(new: &Value, old: &Value) -> bool {
     let same_type = new["spec"]["type"] == old["spec"]["type"];
     let old_policy = policy(old);
@@ -133,7 +134,7 @@ fn prefers_as_before(new: &Value, old: &Value) -> bool {
         && of(new) == of(old)
 }
 
-/// On update: to one stack means to give the second up; anything else means to keep it.
+/// On update, switching to single-stack releases the second family; any other policy must keep it.
 fn reduce(service: &mut Value, old: &Value, errors: &mut ErrorList) {
     let (ips, families) = (cluster_ips(service), of(service));
     let (old_ips, old_families) = (cluster_ips(old), of(old));

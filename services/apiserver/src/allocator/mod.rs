@@ -33,14 +33,14 @@ use spec::{
     cluster_ips, has_cluster_ip, is_headless, node_ports, set_cluster_ips, wants_health_check, wants_node_ports,
 };
 
-/// Marks an IPAddress as one of ours.
+/// The label that marks an IPAddress as managed by this allocator.
 pub(crate) const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
-/// Who we are in that label.
+/// This allocator's value for that label.
 pub(crate) const MANAGER: &str = "ipallocator.k8s.io";
-/// The family of an IPAddress.
+/// The label for an IPAddress's family.
 pub(crate) const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
 
-/// Gives Services their addresses and ports.
+/// Allocates cluster IPs and node ports to Services.
 pub(crate) struct Allocator {
     objects: Arc<dyn Objects>,
     /// The first is the cluster's default family.
@@ -52,7 +52,7 @@ pub(crate) struct Allocator {
 }
 
 impl Allocator {
-    /// An allocator of the ranges in the flags.
+    /// Creates an allocator for the ranges in the flags.
     pub(crate) fn new(objects: Arc<dyn Objects>, registry: &Registry, config: &Config) -> Result<Self, Error> {
         let ranges = config.service_cluster_ip_range.iter().map(|range| AddressRange::parse(range));
         let ranges = ranges.collect::<Result<Vec<_>, _>>();
@@ -193,7 +193,7 @@ impl Companions for Allocator {
         spec::normalise_cluster_ips(object, None);
         families::settle(object, None, &self.ranges)?;
         let mut addresses = Vec::new();
-        // Addresses without the first of them alone are the validation's to refuse.
+        // `clusterIPs` without `clusterIP` is left for validation to reject.
         let contradicts =
             object["spec"]["clusterIP"].as_str().is_none_or(str::is_empty) && !cluster_ips(object).is_empty();
         if has_cluster_ip(object) && !is_headless(object) && !contradicts {
@@ -225,13 +225,13 @@ impl Companions for Allocator {
         if has_cluster_ip(new) && !is_headless(new) {
             let first_new = if has_cluster_ip(old) { had.len() } else { 0 };
             if is_headless(old) && has_cluster_ip(old) {
-                // A headless Service stays one: validation says so in its own words.
+                // A headless Service must stay headless. Validation reports that with its own message.
             } else {
                 addresses = self.allocate_addresses(new, first_new)?;
             }
         }
         let has = addresses_of(new);
-        // A change of an address that may not change is refused by validation, and nothing is released.
+        // Validation rejects a change to an immutable address, so nothing is released.
         let gone: Vec<String> = had.iter().skip(has.len()).cloned().collect();
 
         let before = ports::all_of(old);

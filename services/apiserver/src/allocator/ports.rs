@@ -14,7 +14,7 @@ use super::spec::{node_ports, wants_node_ports};
 
 const TRIES: usize = 64;
 
-/// The ports that Services may have on nodes.
+/// The node port range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PortRange {
     first: u16,
@@ -22,7 +22,7 @@ pub(crate) struct PortRange {
 }
 
 impl PortRange {
-    /// Reads `30000-32767`.
+    /// Parses `30000-32767`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let wrong = || format!("{text:?} is not a range of ports (as 30000-32767)");
         let (first, last) = text.trim().split_once('-').ok_or_else(wrong)?;
@@ -34,7 +34,7 @@ impl PortRange {
         (self.first..=self.last).contains(&port)
     }
 
-    /// A free port. The lower part is left to those who ask for a port by number, while there are others.
+    /// Picks a free port. The lower band is reserved for explicit requests as long as other ports are free.
     pub(crate) fn pick(self, taken: impl Fn(u16) -> bool) -> Option<u16> {
         let size = self.last - self.first + 1;
         let reserved = if size < 32 { 0 } else { (size / 32).clamp(16, 128) };
@@ -51,8 +51,8 @@ impl fmt::Display for PortRange {
     }
 }
 
-/// The kind of a port's reservation: not served, only stored beside the range that a stock API server keeps, and written
-/// like a ConfigMap. `None` if the registry lacks that.
+/// The kind of a port reservation. It is not served, is stored next to the range that an upstream API server keeps, and
+/// is encoded like a ConfigMap. `None` if the registry has no ConfigMap kind.
 pub(crate) fn reservation_kind(registry: &Registry) -> Option<Arc<Kind>> {
     let like = registry.by_resource("", "v1", "configmaps")?;
     Some(Arc::new(Kind {
@@ -81,7 +81,7 @@ pub(crate) fn reservation(port: u16, service: &Value) -> Value {
     })
 }
 
-/// Every port that a Service holds: those of its ports, and the one for health checks.
+/// Every node port that a Service holds, including the health check port.
 #[must_use]
 pub(crate) fn all_of(service: &Value) -> Vec<u16> {
     let health = service["spec"]["healthCheckNodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
@@ -101,8 +101,8 @@ impl Allocator {
         if self.port_in_use(port) { Err("provided port is already allocated".to_owned()) } else { Ok(()) }
     }
 
-    /// Fills in the node ports that `service` lacks, and returns those that are new. `held` are its own from before.
-    /// Ports of the same number (UDP and TCP 53) share one.
+    /// Fills in the node ports that `service` lacks, and returns the new ones. `held` are those it already had. Ports
+    /// with the same number (UDP and TCP 53) share a node port.
     pub(super) fn allocate_ports(&self, service: &mut Value, held: &[u16]) -> Result<Vec<u16>, Status> {
         let wanted = wants_node_ports(service);
         let updating = !held.is_empty() || service["metadata"]["resourceVersion"].is_string();
@@ -115,7 +115,7 @@ impl Allocator {
             if given.is_none() && !wanted {
                 continue;
             }
-            // Another port of the same number may have one, given or just chosen.
+            // Another port with the same number may already have one, specified or just allocated.
             let shared = (given.is_none() && !updating).then(|| shared_port(service, number)).flatten();
             let port = match given.or(shared) {
                 Some(port) => {
@@ -138,7 +138,7 @@ impl Allocator {
         Ok(new)
     }
 
-    /// The port on which a load balancer asks for the Service's health.
+    /// Allocates the node port on which a load balancer checks the Service's health.
     pub(super) fn allocate_health_check(&self, service: &mut Value, new: &[u16]) -> Result<Option<u16>, Status> {
         let given = service["spec"]["healthCheckNodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
         if let Some(port) = given.filter(|port| *port != 0) {

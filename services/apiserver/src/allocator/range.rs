@@ -5,21 +5,21 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use rand::Rng as _;
 
-/// How often a random address is tried before the range is walked.
+/// How many random addresses are tried before the range is scanned.
 const TRIES: usize = 64;
 
-/// Addresses of one network, without its own address and (IPv4) the broadcast address.
+/// The addresses of a network, excluding the network address and (IPv4) the broadcast address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct AddressRange {
     base: u128,
-    /// How many addresses there are after the network's own.
+    /// The number of addresses after the network address.
     size: u128,
     bits: u8,
     v4: bool,
 }
 
 impl AddressRange {
-    /// Reads `10.96.0.0/16`.
+    /// Parses `10.96.0.0/16`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let wrong = || format!("{text:?} is not a range of addresses (as 10.96.0.0/16)");
         let (address, bits) = text.trim().split_once('/').ok_or_else(wrong)?;
@@ -44,14 +44,14 @@ impl AddressRange {
         if self.v4 { "IPv4" } else { "IPv6" }
     }
 
-    /// Whether an address can be given from here.
+    /// Whether an address can be allocated from this range.
     #[must_use]
     pub(crate) fn contains(&self, address: IpAddr) -> bool {
         address.is_ipv4() == self.v4
             && to_number(address).checked_sub(self.base).is_some_and(|offset| (1..=self.size).contains(&offset))
     }
 
-    /// The address at this place; the first is 1.
+    /// The address at this offset; the first is 1.
     #[must_use]
     pub(crate) fn nth(&self, offset: u128) -> IpAddr {
         let number = self.base + offset;
@@ -62,7 +62,7 @@ impl AddressRange {
         }
     }
 
-    /// A free address. The lower part of the range is left to those who ask for an address by name, while there are others.
+    /// Picks a free address. The lower band is reserved for explicit requests as long as other addresses are free.
     pub(crate) fn pick(&self, taken: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
         let reserved = (self.size / 16).clamp(16, 256).min(self.size);
         let mut random = rand::rng();

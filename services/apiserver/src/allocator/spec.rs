@@ -12,12 +12,12 @@ pub(super) fn has_cluster_ip(service: &Value) -> bool {
     text(service, "type") != "ExternalName"
 }
 
-/// Whether it says that it wants no cluster IP.
+/// Whether the Service is headless.
 pub(super) fn is_headless(service: &Value) -> bool {
     text(service, "clusterIP") == "None" || cluster_ips(service).first().is_some_and(|ip| ip == "None")
 }
 
-/// Whether each of its ports gets one on the nodes.
+/// Whether each of its ports gets a node port.
 pub(super) fn wants_node_ports(service: &Value) -> bool {
     match text(service, "type") {
         "NodePort" => true,
@@ -30,7 +30,7 @@ fn may_have_node_ports(service: &Value) -> bool {
     matches!(text(service, "type"), "NodePort" | "LoadBalancer")
 }
 
-/// Whether a load balancer asks each node for its health.
+/// Whether it needs a health check node port.
 pub(super) fn wants_health_check(service: &Value) -> bool {
     text(service, "type") == "LoadBalancer" && text(service, "externalTrafficPolicy") == "Local"
 }
@@ -40,7 +40,7 @@ pub(super) fn cluster_ips(service: &Value) -> Vec<String> {
     tree::texts(service, &["spec", "clusterIPs"])
 }
 
-/// Sets its cluster IPs, and the field of old for the first of them.
+/// Sets its cluster IPs, and the legacy field for the first one.
 pub(super) fn set_cluster_ips(service: &mut Value, ips: &[String]) {
     let spec = &mut service["spec"];
     if let Some(first) = ips.first() {
@@ -62,7 +62,7 @@ pub(super) fn node_ports(service: &Value) -> Vec<u16> {
     ports.filter(|port| *port != 0).collect()
 }
 
-/// Brings `clusterIP` and `clusterIPs` together, where a client knows only one of them.
+/// Reconciles `clusterIP` and `clusterIPs` for clients that know only one of them.
 pub(super) fn normalise_cluster_ips(service: &mut Value, old: Option<&Value>) {
     let (ip, ips) = (text(service, "clusterIP").to_owned(), cluster_ips(service));
     let Some(old) = old else {
@@ -87,7 +87,7 @@ pub(super) fn normalise_cluster_ips(service: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// Takes over from `old` what was allocated for it and what `new` leaves out.
+/// Copies from `old` the allocated values that `new` omits.
 pub(super) fn keep_allocated(new: &mut Value, old: &Value) {
     if has_cluster_ip(new) && has_cluster_ip(old) {
         if text(new, "clusterIP").is_empty() && !text(old, "clusterIP").is_empty() {

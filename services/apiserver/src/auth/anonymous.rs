@@ -1,19 +1,19 @@
 //! Anonymous authentication.
 
-/// Who of them is let in, as `system:anonymous`.
+/// Which requests without credentials are accepted as `system:anonymous`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Anonymous {
-    /// Nobody.
+    /// Anonymous requests are rejected.
     #[default]
     Nobody,
-    /// Everybody.
+    /// All anonymous requests are accepted.
     Everybody,
-    /// Who asks for one of these paths.
+    /// Only requests for these paths.
     At(Vec<String>),
 }
 
 impl Anonymous {
-    /// Whether who asks for this path needs no credentials.
+    /// Whether this path allows anonymous requests.
     #[must_use]
     pub(crate) fn may_ask(&self, path: &str) -> bool {
         match self {

@@ -8,7 +8,7 @@ use crate::config::TokenArgs;
 use crate::error::Error;
 
 impl TokenArgs {
-    /// What the file says, or the flags of one issuer.
+    /// The settings from the configuration file, or from the single-issuer flags.
     pub(super) fn settings(&self) -> Result<Settings, Error> {
         let Some(path) = &self.authentication_config else {
             return Ok(Settings { jwt: self.issuer()?.into_iter().collect(), ..Settings::default() });
@@ -21,7 +21,7 @@ impl TokenArgs {
         Settings::parse(&text).map_err(|why| Error::File { path: path.clone(), why })
     }
 
-    /// How tokens may be signed.
+    /// The allowed token signing algorithms.
     pub(super) fn algorithms(&self) -> Result<Vec<String>, Error> {
         if self.authentication_config.is_some() {
             return Ok(ALGORITHMS.map(str::to_owned).into());
@@ -59,7 +59,7 @@ impl TokenArgs {
         };
         let claim = self.oidc_username_claim.clone().unwrap_or_else(|| "sub".to_owned());
         let prefix = match self.oidc_username_prefix.as_deref().unwrap_or_default() {
-            // Names other than mail addresses are those of their issuer.
+            // Usernames other than email addresses are prefixed with the issuer.
             "" if claim != "email" => format!("{url}#"),
             "-" => String::new(),
             prefix => prefix.to_owned(),
@@ -90,7 +90,7 @@ impl TokenArgs {
             let (claim, value) = pair.split_once('=').ok_or_else(|| {
                 Error::Flag(format!("--oidc-required-claim: malformed pair {}, expect string=string", quote(pair)))
             })?;
-            // The last word on a claim counts.
+            // The last rule for a claim wins.
             rules.retain(|rule| rule.claim != claim.trim());
             let (claim, required_value) = (claim.trim().to_owned(), value.trim().to_owned());
             rules.push(ClaimRule { claim, required_value, ..ClaimRule::default() });

@@ -4,7 +4,7 @@ use trireme_machinery::{fields, labels};
 
 use crate::contract::RequestInfo;
 
-/// A requirement of a selector, in the form in which reviews have it.
+/// A selector requirement, in the format used by access reviews.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Requirement {
     /// The field's path, or the label's key.
@@ -15,19 +15,19 @@ pub(crate) struct Requirement {
     pub(crate) values: Vec<String>,
 }
 
-/// What the selectors of a request ask for. What can't be understood is left out, which makes the question a broader one.
+/// The requirements of a request's selectors. Unparsable ones are omitted, which broadens the authorization check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Selectors {
-    /// Of fields.
+    /// The field selector's requirements.
     pub(crate) fields: Vec<Requirement>,
-    /// Of labels.
+    /// The label selector's requirements.
     pub(crate) labels: Vec<Requirement>,
 }
 
 // === impl Requirement ===
 
 impl Requirement {
-    /// Those of a field selector.
+    /// The requirements of a field selector.
     #[must_use]
     pub(crate) fn of_fields(selector: &fields::Selector) -> Vec<Self> {
         let requirement = |term: &fields::Requirement| Self {
@@ -38,7 +38,7 @@ impl Requirement {
         selector.requirements().iter().map(requirement).collect()
     }
 
-    /// Those of a label selector, as far as reviews have a word for them.
+    /// The requirements of a label selector that access reviews can express.
     #[must_use]
     pub(crate) fn of_labels(selector: &labels::Selector) -> Vec<Self> {
         use labels::Operator;
@@ -59,7 +59,7 @@ impl Requirement {
 // === impl Selectors ===
 
 impl Selectors {
-    /// Both, as they stand in a URL.
+    /// Parses both selectors from their query string form.
     #[must_use]
     pub(crate) fn parse(of_fields: &str, of_labels: &str) -> Self {
         let fields = fields::Selector::parse(of_fields).map(|selector| Requirement::of_fields(&selector));
@@ -68,7 +68,7 @@ impl Selectors {
     }
 }
 
-/// What is about to be done. Borrowed, because it is asked on every request.
+/// The action to authorize. Borrowed, because it is built for every request.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Attributes<'a> {
     /// The API verb (`get`, `deletecollection`, …), or the lower-case HTTP method of a path outside the API.
@@ -89,14 +89,14 @@ pub(crate) struct Attributes<'a> {
     pub(crate) name: &'a str,
     /// The path of a request that is not for a resource.
     pub(crate) path: &'a str,
-    /// What the field selector requires.
+    /// The field selector's requirements.
     pub(crate) field_selector: &'a [Requirement],
-    /// What the label selector requires.
+    /// The label selector's requirements.
     pub(crate) label_selector: &'a [Requirement],
 }
 
 impl<'a> Attributes<'a> {
-    /// What a request asks for.
+    /// The attributes of a request.
     #[must_use]
     pub(crate) fn of(info: &'a RequestInfo) -> Self {
         Self {
@@ -113,19 +113,19 @@ impl<'a> Attributes<'a> {
         }
     }
 
-    /// A question about a resource.
+    /// The attributes of a resource request.
     #[must_use]
     pub(crate) fn resource(verb: &'a str, group: &'a str, resource: &'a str) -> Self {
         Self { verb, is_resource: true, group, version: "*", resource, ..Self::default() }
     }
 
-    /// A question about a path outside the API.
+    /// The attributes of a non-resource request.
     #[must_use]
     pub(crate) fn path(verb: &'a str, path: &'a str) -> Self {
         Self { verb, path, ..Self::default() }
     }
 
-    /// The same about one object.
+    /// Narrows the attributes to one object.
     #[must_use]
     pub(crate) fn named(mut self, namespace: &'a str, name: &'a str) -> Self {
         self.namespace = namespace;
@@ -133,7 +133,7 @@ impl<'a> Attributes<'a> {
         self
     }
 
-    /// The same about what these select.
+    /// Narrows the attributes to these selectors.
     #[must_use]
     pub(crate) fn selecting(mut self, selectors: &'a Selectors) -> Self {
         self.field_selector = &selectors.fields;
@@ -141,21 +141,21 @@ impl<'a> Attributes<'a> {
         self
     }
 
-    /// Whether the field selector demands `field=value`.
+    /// Whether the field selector requires `field=value`.
     #[must_use]
     pub(crate) fn selects(&self, field: &str, value: &str) -> bool {
         self.field_selector.iter().any(|r| r.key == field && r.operator == "In" && r.values == [value])
     }
 }
 
-/// What an authorizer thinks.
+/// An authorizer's verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Go ahead; no other authorizer is asked.
+    /// Allowed; no further authorizer is consulted.
     Allow,
-    /// No; no other authorizer is asked.
+    /// Denied; no further authorizer is consulted.
     Deny,
-    /// Ask the next; if there is none, it is a no.
+    /// Defers to the next authorizer. If there is none, the request is denied.
     NoOpinion,
 }
 
@@ -164,32 +164,32 @@ pub(crate) enum Verdict {
 pub(crate) struct Decision {
     /// The verdict.
     pub(crate) verdict: Verdict,
-    /// Why; may be empty. Users see it.
+    /// The reason, which is shown to users. May be empty.
     pub(crate) reason: String,
-    /// What went wrong with the asking.
+    /// The evaluation error, if any.
     pub(crate) error: Option<String>,
 }
 
 impl Decision {
-    /// Yes.
+    /// Allows the request.
     #[must_use]
     pub(crate) fn allow(reason: impl Into<String>) -> Self {
         Self { verdict: Verdict::Allow, reason: reason.into(), error: None }
     }
 
-    /// No.
+    /// Denies the request.
     #[must_use]
     pub(crate) fn deny(reason: impl Into<String>) -> Self {
         Self { verdict: Verdict::Deny, reason: reason.into(), error: None }
     }
 
-    /// Nothing to say.
+    /// Defers to the next authorizer.
     #[must_use]
     pub(crate) fn no_opinion(reason: impl Into<String>) -> Self {
         Self { verdict: Verdict::NoOpinion, reason: reason.into(), error: None }
     }
 
-    /// Whether the verdict is a yes.
+    /// Whether the request is allowed.
     #[must_use]
     pub(crate) fn allowed(&self) -> bool {
         self.verdict == Verdict::Allow

@@ -17,7 +17,7 @@ use crate::contract::user::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED};
 use crate::contract::{Authenticated, Credentials, UserInfo};
 use crate::tokens::ServiceAccountTokens;
 
-/// Judges credentials in upstream's order: front proxy, certificate, token, anonymous.
+/// Authenticates credentials in upstream's order: front proxy, certificate, token, anonymous.
 #[derive(Clone, Default)]
 pub(crate) struct Authenticator {
     /// Front proxies, if configured.
@@ -26,26 +26,26 @@ pub(crate) struct Authenticator {
     pub(crate) certificates: Option<CertificateAuthority>,
     /// Static tokens.
     pub(crate) tokens: Arc<TokenFile>,
-    /// The API server's own audiences: those of a token that names none.
+    /// The API server's own audiences, which are assumed for a token that names none.
     pub(crate) audiences: Vec<String>,
     /// Service account tokens, if keys are configured.
     pub(crate) service_accounts: Option<Arc<ServiceAccountTokens>>,
-    /// Bootstrap tokens, if they count.
+    /// Bootstrap tokens, if enabled.
     pub(crate) bootstrap: Option<Arc<BootstrapTokens>>,
-    /// Those who know other tokens, in the order in which they are asked.
+    /// Further token authenticators, in the order in which they are tried.
     pub(crate) others: Vec<Arc<Remembered>>,
     /// Which callers without credentials are `system:anonymous`.
     pub(crate) anonymous: Anonymous,
 }
 
 impl Authenticator {
-    /// Whether a request's header of this name, in lower case, has to come with its [`Credentials`].
+    /// Whether the header with this lower-case name must be included in a request's [`Credentials`].
     #[must_use]
     pub(crate) fn reads(&self, header: &str) -> bool {
         header.starts_with("impersonate-") || self.front_proxy.as_ref().is_some_and(|proxy| proxy.headers.reads(header))
     }
 
-    /// The user of a request for this path. Everything that was presented and proved nothing is a 401 without detail; the detail is logged.
+    /// Authenticates a request for this path. Invalid credentials get a 401 without details; the details are logged.
     pub(crate) async fn authenticate(&self, credentials: &Credentials, path: &str) -> Result<UserInfo, Status> {
         if let Some(proxy) = &self.front_proxy
             && let Some(user) = proxy.authenticate(&credentials.certificates, &credentials.headers)
@@ -57,7 +57,7 @@ impl Authenticator {
             && !credentials.certificates.is_empty()
         {
             match authority.authenticate(&credentials.certificates) {
-                // One that names nobody is as good as none.
+                // A user with an empty name is treated as no credential.
                 Ok(user) if user.name.is_empty() => {}
                 Ok(user) => return Ok(authenticated(user)),
                 Err(why) => refused = Some(why),
@@ -97,7 +97,7 @@ impl Authenticator {
         if let Some(tokens) = &self.service_accounts {
             match tokens.authenticate(token, audiences) {
                 Ok(proven) => return Ok(proven),
-                // It is none of ours, and may be somebody else's.
+                // The token is not this authenticator's, but another may accept it.
                 Err(why) if why == INVALID => {}
                 Err(why) => refusals.push(why),
             }
@@ -114,7 +114,7 @@ impl Authenticator {
     }
 }
 
-/// A user whose credential knows no audiences: it counts for our own, and for nobody else.
+/// Handles an audience-agnostic credential, which is valid only for the API server's own audiences.
 fn agnostic(user: UserInfo, wanted: &[String], own: &[String]) -> Result<Authenticated, String> {
     if wanted.is_empty() {
         return Ok(Authenticated { user, audiences: own.to_vec() });
@@ -123,7 +123,7 @@ fn agnostic(user: UserInfo, wanted: &[String], own: &[String]) -> Result<Authent
     if audiences.is_empty() { Err(INVALID.into()) } else { Ok(Authenticated { user, audiences }) }
 }
 
-/// Adds the group that every proven user has, but for those of whom another server says that they are not.
+/// Adds the group of all authenticated users, unless another server marked the user as unauthenticated.
 pub(super) fn authenticated(mut user: UserInfo) -> UserInfo {
     if user.name != ANONYMOUS && !user.in_group(UNAUTHENTICATED) {
         user.ensure_group(AUTHENTICATED);

@@ -25,77 +25,78 @@ use crate::lookup_cache::Digest;
 
 /// An authorizer.
 pub(crate) enum Member {
-    /// Everyone may do everything (tests and drills).
+    /// Allows everything (for tests and drills).
     AlwaysAllow,
-    /// Nobody may do anything that no other authorizer allows.
+    /// Allows nothing that no other authorizer allows.
     AlwaysDeny,
-    /// Kubelets may do what their pods need.
+    /// Grants kubelets the access that their pods need.
     Node(Arc<NodeAuthorizer>),
     /// Roles and bindings.
     Rbac(Arc<Rbac>),
-    /// Somebody else decides.
+    /// Delegates to a webhook.
     Webhook(Arc<Webhook>),
 }
 
 /// An authorizer in the chain.
 pub(crate) struct Link {
-    /// Its name there.
+    /// Its name in the chain.
     pub(crate) name: String,
     /// The authorizer.
     pub(crate) member: Member,
 }
 
-/// Decides every request. Cheap to share.
+/// Authorizes every request. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Authorizer {
-    /// Who is asked after the privileged group, in order.
+    /// The authorizers consulted, in order, after the privileged group check.
     chain: Arc<ArcSwap<Vec<Link>>>,
     rbac: Arc<Rbac>,
 }
 
-/// Decides at once, as far as it knows the answers of webhooks. One is for one piece of work; clones know the same.
+/// Authorizes synchronously, using the webhook decisions fetched so far. Use one per operation; clones share the
+/// decisions.
 #[derive(Clone)]
 pub(crate) struct Decider {
     chain: Arc<Vec<Link>>,
     rbac: Arc<Rbac>,
-    /// None where there are no webhooks.
+    /// `None` if there are no webhooks.
     said: Option<Arc<Mutex<WebhookDecisions>>>,
 }
 
-/// What webhooks said to one judge.
+/// The webhook decisions fetched for one `Decider`.
 #[derive(Default)]
 struct WebhookDecisions {
     answers: Vec<(Arc<Webhook>, Digest, Decision)>,
-    /// What has to be asked before the work can be done to its end.
+    /// The webhook call that is needed before the operation can complete.
     open: Option<(Arc<Webhook>, Question)>,
 }
 
-/// What somebody may do in a namespace, as far as authorizers can tell.
+/// A user's permissions in a namespace, as far as the authorizers can list them.
 #[derive(Debug, Default)]
 pub(crate) struct Rules {
     /// The rules.
     pub(crate) rules: Vec<PolicyRule>,
-    /// What went wrong.
+    /// Errors from rule resolution.
     pub(crate) errors: Vec<String>,
-    /// Whether an authorizer has rules that it can't tell.
+    /// Whether an authorizer cannot list its rules.
     pub(crate) incomplete: bool,
 }
 
 // === impl Authorizer ===
 
 impl Authorizer {
-    /// A chain of these.
+    /// Creates an authorizer from a chain.
     #[must_use]
     pub(crate) fn new(chain: Vec<Link>, rbac: Arc<Rbac>) -> Self {
         Self { chain: Arc::new(ArcSwap::from_pointee(chain)), rbac }
     }
 
-    /// From now on others are asked.
+    /// Replaces the chain.
     pub(crate) fn replace(&self, chain: Vec<Link>) {
         self.chain.store(Arc::new(chain));
     }
 
-    /// A judge who knows of no webhook's answers yet.
+    /// A `Decider` with no webhook decisions yet.
     #[must_use]
     pub(crate) fn judge(&self) -> Decider {
         let chain = self.chain.load_full();
@@ -103,19 +104,20 @@ impl Authorizer {
         Decider { chain, rbac: self.rbac.clone(), said: asks.then(Arc::default) }
     }
 
-    /// May the caller do this? The first authorizer with an opinion decides; without one the answer is no.
+    /// Authorizes the caller. The first authorizer with an opinion decides; if none has one, the request is not
+    /// allowed.
     pub(crate) async fn authorize(&self, context: &Context, attributes: &Attributes<'_>) -> Decision {
         let judge = self.judge();
         judge.settle(context.deadline, || judge.authorize(&context.user, attributes)).await
     }
 
-    /// Like [`Self::authorize`], with anything but a yes as the error the caller gets.
+    /// Like [`Self::authorize`], but returns the error for the caller unless the request is allowed.
     pub(crate) async fn require(&self, context: &Context, attributes: &Attributes<'_>) -> Result<(), Status> {
         let decision = self.authorize(context, attributes).await;
         decision.refusal(&context.user, attributes).map_or(Ok(()), Err)
     }
 
-    /// What `user` may do in `namespace`.
+    /// The permissions of `user` in `namespace`.
     #[must_use]
     pub(crate) fn rules_for(&self, user: &UserInfo, namespace: &str) -> Rules {
         let mut told = Rules::default();
@@ -145,13 +147,13 @@ impl Authorizer {
 // === impl Judge ===
 
 impl Decider {
-    /// RBAC, for those who resolve rules (escalation checks).
+    /// The RBAC authorizer, for rule resolution in escalation checks.
     #[must_use]
     pub(crate) fn rbac(&self) -> &Rbac {
         &self.rbac
     }
 
-    /// May `user` do this? While a webhook has yet to be asked, nobody may do anything: see [`Self::settle`].
+    /// Authorizes `user`. While a webhook call is pending, nothing is allowed: see [`Self::settle`].
     #[must_use]
     pub(crate) fn authorize(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
         if user.is_privileged() {
@@ -178,7 +180,7 @@ impl Decider {
         Decision { error, ..Decision::no_opinion(reasons.join("\n")) }
     }
 
-    /// Does work that asks this judge, or a clone of it, again and again until no webhook has to be asked for it any more.
+    /// Repeats `work`, which uses this decider or a clone of it, until no webhook call is pending.
     pub(crate) async fn settle<T>(&self, deadline: Instant, mut work: impl FnMut() -> T) -> T {
         loop {
             let (webhook, question) = {
@@ -188,7 +190,7 @@ impl Decider {
                     None => return outcome,
                 }
             };
-            // In a box: it is rare, and every request's future would have room for it.
+            // Boxed, because it is rare and would otherwise enlarge every request's future.
             let decision = Box::pin(webhook.ask(&question, deadline)).await;
             if let Some(said) = &self.said {
                 said.lock().answers.push((webhook, question.key, decision));
@@ -200,7 +202,7 @@ impl Decider {
         self.said.as_ref()?.lock().open.take()
     }
 
-    /// What a webhook said, or a no until it was asked.
+    /// The webhook's decision, or a denial until it has been called.
     fn said_by(&self, webhook: &Arc<Webhook>, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
         let question = match webhook.question(user, attributes) {
             Ok(question) => question,
@@ -216,7 +218,7 @@ impl Decider {
             said.answers.push((webhook.clone(), question.key, decision.clone()));
             return decision;
         }
-        // One after the other: what comes behind it may not be asked at all once this is answered.
+        // Make one call at a time, because its result may make later ones unnecessary.
         said.open.get_or_insert_with(|| (webhook.clone(), question));
         Decision::deny("")
     }
@@ -231,7 +233,7 @@ impl fmt::Debug for Decider {
 // === impl Decision ===
 
 impl Decision {
-    /// What the caller gets if it is no yes. Whom nobody could judge is not told that he may not.
+    /// The error for the caller unless the request is allowed. An authorizer failure is not reported as Forbidden.
     #[must_use]
     pub(crate) fn refusal(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Option<Status> {
         match &self.error {
@@ -242,7 +244,7 @@ impl Decision {
     }
 }
 
-/// The refusal of what `attributes` asks, in upstream's words.
+/// The Forbidden error for `attributes`, with upstream's message.
 #[must_use]
 pub(crate) fn forbidden(user: &UserInfo, attributes: &Attributes<'_>, reason: &str) -> Status {
     let who = quote(&user.name);
@@ -261,7 +263,7 @@ pub(crate) fn forbidden(user: &UserInfo, attributes: &Attributes<'_>, reason: &s
     } else {
         format!("User {who} cannot {verb} path {}", quote(attributes.path))
     };
-    // Nothing that a browser could take for markup.
+    // Escape anything that a browser could interpret as markup.
     message = message.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     if !reason.is_empty() {
         message.push_str(": ");

@@ -13,16 +13,16 @@ use crate::contract::{Reader, UserInfo};
 
 const NAMESPACE: &str = "kube-system";
 const TYPE: &str = "bootstrap.kubernetes.io/token";
-/// What the names of their Secrets and of their users begin with, and the group that all of them have.
+/// The prefixes of the Secret and user names, and the group of all bootstrap tokens.
 const SECRET: &str = "bootstrap-token-";
 const USER: &str = "system:bootstrap:";
 const GROUP: &str = "system:bootstrappers";
-/// How long the two halves of a token are.
+/// The lengths of a token's ID and secret.
 const LENGTHS: [usize; 2] = [6, 16];
-/// How much a group may say behind the one that all have.
+/// The maximum length of an extra group's name after the common prefix.
 const LONGEST: usize = 256;
 
-/// The tokens that there are.
+/// The bootstrap token authenticator.
 pub(crate) struct BootstrapTokens {
     reader: Arc<dyn Reader>,
     secrets: Arc<Kind>,
@@ -36,7 +36,7 @@ impl BootstrapTokens {
         Some(Self { reader, secrets: registry.by_resource("", "v1", "secrets")? })
     }
 
-    /// The user of a token that counts now.
+    /// The user of a currently valid token.
     #[must_use]
     pub(crate) fn user(&self, token: &str) -> Option<UserInfo> {
         let (id, secret) = token.split_once('.').filter(|(id, secret)| is_half(id, 0) && is_half(secret, 1))?;
@@ -45,7 +45,7 @@ impl BootstrapTokens {
             let value = STANDARD.decode(stored["data"][key].as_str().unwrap_or_default()).unwrap_or_default();
             String::from_utf8(value).unwrap_or_default()
         };
-        // How long a comparison of digests takes tells nothing of what they are of.
+        // Compare digests, so that timing reveals nothing about the secret.
         let is_it = Sha256::digest(data("token-secret")) == Sha256::digest(secret) && data("token-id") == id;
         let is_usable = stored["type"] == TYPE && !meta::is_deleting(&stored);
         if !is_it || !is_usable || data("usage-bootstrap-authentication") != "true" || has_expired(&data("expiration"))
@@ -68,12 +68,12 @@ fn is_half(text: &str, index: usize) -> bool {
     text.len() == LENGTHS[index] && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
 }
 
-/// What is no time is over.
+/// An unparsable time counts as expired.
 fn has_expired(expiration: &str) -> bool {
     !expiration.is_empty() && !time::parse(expiration).is_ok_and(|at| at > Timestamp::now())
 }
 
-/// Whether a token may be in a group.
+/// Whether the name is valid for a token's extra group.
 fn is_group(name: &str) -> bool {
     let Some(rest) = name.strip_prefix(GROUP).and_then(|rest| rest.strip_prefix(':')) else { return false };
     let is_letter = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();

@@ -28,19 +28,20 @@ use crate::tokens::ServiceAccountTokens;
 use crate::tokens::flags::{audiences, verifying_keys};
 use crate::webhooks::{Clients, Remote};
 
-/// How long it is remembered whose an issuer's token is.
+/// How long the result for an issuer's token is cached.
 const KNOWN: Duration = Duration::from_secs(10);
 
-/// Who judges requests.
+/// The authenticator and the authorizer.
 #[derive(Clone)]
 pub(crate) struct Parts {
-    /// Who asks.
+    /// Authenticates requests.
     pub(crate) authenticator: Authenticator,
-    /// Whether they may.
+    /// Authorizes requests.
     pub(crate) authorizer: Authorizer,
 }
 
-/// Builds both from the flags. All objects come from `reader`; webhooks are asked through `clients`; `server` is the name of this replica.
+/// Builds both from the flags. All objects come from `reader`, webhooks are called through `clients`, and `server` is
+/// this replica's name.
 pub(crate) fn build(
     config: &Config,
     reader: &Arc<dyn Reader>,
@@ -91,7 +92,7 @@ pub(crate) fn build(
     Ok(Parts { authenticator, authorizer })
 }
 
-/// Who needs no credentials: the flag says it or the file, not both.
+/// The anonymous access setting, from either the flag or the file but not both.
 fn anonymous(config: &Config, settings: &Settings) -> Result<Anonymous, Error> {
     let flag = match (&settings.anonymous, config.anonymous_auth) {
         (Some(_), Some(_)) => {
@@ -108,7 +109,7 @@ fn anonymous(config: &Config, settings: &Settings) -> Result<Anonymous, Error> {
     Ok(if flag { Anonymous::Everybody } else { Anonymous::Nobody })
 }
 
-/// The issuers of OpenID Connect, if there may be any.
+/// The OpenID Connect authenticator, if issuers can be configured.
 fn issuers(config: &Config, settings: Settings, tasks: &Tasks, server: &str) -> Result<Option<Arc<Remembered>>, Error> {
     let file = &config.tokens.authentication_config;
     if settings.jwt.is_empty() && file.is_none() {
@@ -128,7 +129,7 @@ fn issuers(config: &Config, settings: Settings, tasks: &Tasks, server: &str) -> 
     Ok(Some(Arc::new(Remembered::new(issuers, KNOWN, Duration::ZERO))))
 }
 
-/// The webhook that knows tokens, if there is one.
+/// The token authentication webhook, if configured.
 fn webhook(config: &Config, clients: &Clients) -> Result<Option<Arc<Remembered>>, Error> {
     let args = &config.tokens;
     let Some(path) = &args.authentication_token_webhook_config_file else { return Ok(None) };

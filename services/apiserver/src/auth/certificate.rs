@@ -23,29 +23,29 @@ use crate::contract::UserInfo;
 use crate::contract::user::extra;
 use crate::lookup_cache::LookupCache;
 
-/// How many chains are remembered that were found good: more than a large cluster has nodes.
+/// The number of verified chains to cache, which exceeds the node count of a large cluster.
 const REMEMBERED: usize = 16_384;
 
-/// Judges chains against the CAs of a file, as `--client-ca-file` names one. It is read again when it changes.
+/// Verifies chains against the CAs in a file such as `--client-ca-file`. The file is reloaded when it changes.
 #[derive(Clone)]
 pub(crate) struct CertificateAuthority {
     judge: Arc<Reloading<ChainVerifier>>,
 }
 
-/// What is made of the CAs.
+/// The verification state for one set of CAs.
 struct ChainVerifier {
-    /// They, and when each ends, in seconds since the epoch.
+    /// The CAs, each with its expiry in seconds since the epoch.
     roots: Vec<(CertificateDer<'static>, i64)>,
     verifier: Arc<dyn ClientCertVerifier>,
-    /// By the chain's digest. Of these CAs, so only time can end what was found out.
+    /// Verified chains by digest. The cache belongs to these CAs, so entries are invalidated only by expiry.
     proven: LookupCache<Proven, [u8; 32]>,
 }
 
-/// What was found out about a chain.
+/// The cached result of verifying a chain.
 #[derive(Clone)]
 struct Proven {
     user: UserInfo,
-    /// From when it was judged until the first of its certificates ends, in seconds since the epoch.
+    /// From verification until the earliest certificate expiry, in seconds since the epoch.
     good: RangeInclusive<i64>,
 }
 
@@ -62,14 +62,14 @@ impl CertificateAuthority {
         Ok(Self { judge: Reloading::new(vec![path.to_owned()], make)? })
     }
 
-    /// Trusts these, for ever.
+    /// Trusts a fixed set of CAs.
     #[cfg(test)]
     pub(crate) fn new(roots: &[CertificateDer<'static>]) -> Result<Self, Error> {
         let roots = roots.to_vec();
         Ok(Self { judge: Reloading::new(Vec::new(), move || ChainVerifier::new(&roots).map_err(Error::Certificate))? })
     }
 
-    /// The user that the chain proves.
+    /// Verifies the chain and returns its user.
     pub(crate) fn authenticate(&self, chain: &[CertificateDer<'_>]) -> Result<UserInfo, String> {
         self.authenticate_at(chain, now())
     }
@@ -82,7 +82,7 @@ impl CertificateAuthority {
         judge.verify_at(chain, now)?;
         let leaf = chain.first().ok_or("no certificate")?;
         let user = user_of(leaf)?;
-        // What names no end that can be read is judged anew each time.
+        // A chain whose expiry cannot be read is verified every time.
         if let Some(end) = end(chain) {
             let good = now..=end.min(judge.next_end(now));
             judge.proven.keep(digest, Proven { user: user.clone(), good });
@@ -99,7 +99,7 @@ impl ChainVerifier {
         Ok(Self { roots, verifier, proven: LookupCache::new(REMEMBERED) })
     }
 
-    /// When the next of the CAs ends.
+    /// The next expiry of a CA.
     fn next_end(&self, now: i64) -> i64 {
         self.roots.iter().map(|(_, end)| *end).filter(|end| now <= *end).min().unwrap_or(i64::MAX)
     }
@@ -107,7 +107,7 @@ impl ChainVerifier {
     /// Checks that the chain leads to a CA, is valid at that time and is meant for clients.
     fn verify_at(&self, chain: &[CertificateDer<'_>], now: i64) -> Result<(), String> {
         let [leaf, intermediates @ ..] = chain else { return Err("no certificate".into()) };
-        // Whether a CA has ended a verifier does not ask.
+        // The verifier does not check whether a CA has expired.
         let verifier = if self.roots.iter().all(|(_, end)| now <= *end) {
             self.verifier.clone()
         } else {
@@ -118,7 +118,7 @@ impl ChainVerifier {
     }
 }
 
-/// Believes chains that lead to one of these.
+/// A verifier that trusts these roots.
 fn verifier<'a>(
     roots: impl Iterator<Item = &'a CertificateDer<'static>>,
 ) -> Result<Arc<dyn ClientCertVerifier>, String> {
@@ -132,7 +132,7 @@ fn verifier<'a>(
         .map_err(|e| format!("client CA certificates: {e}"))
 }
 
-/// Of all certificates, and of where each ends.
+/// A digest of all certificates and their boundaries.
 fn digest(chain: &[CertificateDer<'_>]) -> [u8; 32] {
     let mut digest = Sha256::new();
     for certificate in chain {
@@ -142,13 +142,13 @@ fn digest(chain: &[CertificateDer<'_>]) -> [u8; 32] {
     digest.finalize().into()
 }
 
-/// When the first certificate of a chain ends.
+/// The earliest expiry in a chain.
 fn end(chain: &[CertificateDer<'_>]) -> Option<i64> {
     let ends = chain.iter().map(|certificate| Some(Peer::from_certificate(certificate).ok()?.not_after));
     ends.collect::<Option<Vec<i64>>>()?.into_iter().min()
 }
 
-/// The identity in a certificate's subject. It says nothing of whether to believe it.
+/// The identity in a certificate's subject. This does not verify the certificate.
 pub(crate) fn user_of(certificate: &CertificateDer<'_>) -> Result<UserInfo, String> {
     let peer = Peer::from_certificate(certificate).map_err(|e| e.to_string())?;
     let extra = [(extra::CREDENTIAL_ID.to_owned(), vec![format!("X509SHA256={}", peer.fingerprint)])].into();
@@ -194,22 +194,22 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
         assert_eq!((user.name.as_str(), user.groups.as_slice()), ("admin", &["ops".to_owned()][..]));
         assert_eq!(user.name, Peer::from_certificate(&certificate).unwrap().common_name);
         let mut nameless = certificate.to_vec();
-        // CN (2.5.4.3) becomes C (2.5.4.6), which is no name.
+        // Turn CN (2.5.4.3) into C (2.5.4.6), which leaves no name.
         while let Some(at) = nameless.windows(3).position(|window| window == [0x55, 4, 3]) {
             nameless[at + 2] = 6;
         }
         assert_eq!(user_of(&CertificateDer::from(nameless)).unwrap().name, "");
     }
 
-    /// 1 January 2030, the end of [`alice`]'s certificate.
+    /// 1 January 2030, when [`alice`]'s certificate expires.
     const END: i64 = 1_893_456_000;
 
-    /// A CA, and the certificate of alice that it signed.
+    /// A CA, and a certificate for alice signed by it.
     fn signed() -> (rcgen::Certificate, CertificateDer<'static>) {
         signed_until(4000)
     }
 
-    /// The same of a CA that ends with this year's beginning.
+    /// The same, with a CA that expires at the start of `year`.
     fn signed_until(year: i32) -> (rcgen::Certificate, CertificateDer<'static>) {
         let mut root = CertificateParams::default();
         root.not_after = date_time_ymd(year, 1, 1);
@@ -255,7 +255,7 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
         assert!(authority.authenticate_at(&chain, END + 1).is_err());
     }
 
-    /// As Go's `Certificate.Verify`, which looks at the whole chain.
+    /// As Go's `Certificate.Verify`, which checks the whole chain.
     #[test]
     fn a_ca_vouches_as_long_as_it_lasts() {
         const YEAR: i64 = 365 * 24 * 60 * 60;
@@ -269,7 +269,7 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
     fn who_was_believed_vouches_for_no_other_certificate() {
         let (authority, certificate) = alice();
         assert!(authority.authenticate_at(slice::from_ref(&certificate), END - 10).is_ok());
-        // The last byte is the signature's.
+        // The last byte belongs to the signature.
         let mut changed = certificate.to_vec();
         *changed.last_mut().unwrap() ^= 1;
         assert!(authority.authenticate_at(&[CertificateDer::from(changed)], END - 10).is_err());

@@ -15,32 +15,33 @@ use crate::config::AuthorizationArgs;
 use crate::error::Error;
 use crate::webhooks::Clients;
 
-/// How often the file is looked at.
+/// How often the file is polled.
 const RHYTHM: Duration = Duration::from_secs(1);
 
-/// What authorizers are made of.
+/// The dependencies for building authorizers.
 pub(crate) struct Materials {
-    /// The one for kubelets.
+    /// The node authorizer.
     pub(crate) node: Arc<NodeAuthorizer>,
-    /// The one of roles and bindings.
+    /// The RBAC authorizer.
     pub(crate) rbac: Arc<Rbac>,
-    /// Who asks webhooks.
+    /// The HTTP clients for webhooks.
     pub(crate) clients: Clients,
 }
 
-/// Keeps the chain as its file has it.
+/// Keeps the chain in sync with its file.
 struct Following {
     path: PathBuf,
     materials: Materials,
     authorizer: Authorizer,
-    /// What was in the file when it was read last, or why it could not be.
+    /// The file's contents when it was last read, or the read error.
     text: Result<Vec<u8>, String>,
     configuration: Configuration,
-    /// The types that were there at the start, but for webhooks: they stay, and no other that needs the cache comes.
+    /// The non-webhook authorizer types present at startup. A reload cannot remove them or add another type that needs
+    /// the cache.
     types: Vec<String>,
 }
 
-/// Makes the chain that the flags or the file name.
+/// Builds the chain that the flags or the file specify.
 pub(crate) fn build(args: &AuthorizationArgs, materials: Materials, tasks: &Tasks) -> Result<Authorizer, Error> {
     let Some(path) = &args.authorization_config else {
         let configuration = Configuration::of_flags(args).map_err(Error::Flag)?;
@@ -93,7 +94,7 @@ impl Following {
         }
     }
 
-    /// Takes what the file says now. If anything is wrong with it, all stays as it was.
+    /// Applies the file's current contents. If they are invalid, the chain stays unchanged.
     fn look(&mut self, text: Result<Vec<u8>, String>) {
         if text == self.text {
             return;
@@ -157,7 +158,7 @@ mod tests {
             .into_bytes()
     }
 
-    /// After upstream's `reloadableAuthorizerResolver`: what is wrong changes nothing.
+    /// Based on upstream's `reloadableAuthorizerResolver`: an invalid file changes nothing.
     #[test]
     fn the_chain_follows_its_file() {
         let (reader, registry): (Arc<dyn Reader>, _) = (Objects::of(Vec::new()), Registry::builtin());

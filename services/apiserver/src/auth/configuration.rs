@@ -13,16 +13,16 @@ use crate::config::AuthorizationArgs;
 use crate::contract::user::quoted_list;
 use crate::document::strict;
 
-/// The newest first.
+/// Newest first.
 const VERSIONS: [&str; 3] =
     ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
-/// The types of authorizers that there are.
+/// The supported authorizer types.
 const TYPES: [&str; 5] = ["AlwaysAllow", "AlwaysDeny", "Node", "RBAC", "Webhook"];
-/// The only type that may be there twice.
+/// The only type that may appear more than once.
 pub(super) const WEBHOOK: &str = "Webhook";
 const SECOND: i64 = 1_000_000_000;
 
-/// The authorizers in the order in which they are asked.
+/// The authorizers, in the order in which they are consulted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Configuration {
@@ -34,44 +34,44 @@ pub(crate) struct Configuration {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Entry {
-    /// What it is.
+    /// The authorizer's type.
     #[serde(rename = "type")]
     pub(crate) kind: String,
-    /// What it is called.
+    /// The authorizer's name.
     pub(crate) name: String,
-    /// How it is asked, if it is a webhook.
+    /// The webhook settings, if it is a webhook.
     pub(crate) webhook: Option<Hook>,
 }
 
-/// How a webhook is asked, and what becomes of its answers.
+/// How a webhook is called and how its responses are cached.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Hook {
-    /// How long a yes counts.
+    /// The cache TTL for authorized responses.
     #[serde(rename = "authorizedTTL")]
     pub(crate) authorized_ttl: Length,
-    /// Whether a yes counts for more than one request.
+    /// Whether authorized responses are cached.
     pub(crate) cache_authorized_requests: bool,
-    /// How long another answer counts.
+    /// The cache TTL for other responses.
     #[serde(rename = "unauthorizedTTL")]
     pub(crate) unauthorized_ttl: Length,
-    /// Whether another answer counts for more than one request.
+    /// Whether other responses are cached.
     pub(crate) cache_unauthorized_requests: bool,
-    /// How long one try may take.
+    /// The timeout for one attempt.
     pub(crate) timeout: Length,
     /// `v1` or `v1beta1`.
     pub(crate) subject_access_review_version: String,
-    /// What the conditions are written for: `v1`.
+    /// The review version that the conditions are written for: `v1`.
     pub(crate) match_condition_subject_access_review_version: String,
-    /// What no answer means: `NoOpinion` or `Deny`.
+    /// The verdict when the call fails: `NoOpinion` or `Deny`.
     pub(crate) failure_policy: String,
-    /// Where it is.
+    /// How to connect to the webhook.
     pub(crate) connection_info: ConnectionInfo,
-    /// It is asked only if all of these hold.
+    /// The webhook is called only if all of these are true.
     pub(crate) match_conditions: Option<Vec<MatchCondition>>,
 }
 
-/// Where a webhook is.
+/// How to connect to a webhook.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct ConnectionInfo {
@@ -82,22 +82,22 @@ pub(crate) struct ConnectionInfo {
     pub(crate) kube_config_file: Option<PathBuf>,
 }
 
-/// An expression about the question.
+/// A condition on the authorization request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct MatchCondition {
-    /// In CEL.
+    /// A CEL expression.
     pub(crate) expression: String,
 }
 
-/// A length of time in nanoseconds, which files have in Go's notation.
+/// A duration in nanoseconds, written in Go's notation in files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Length(i64);
 
 // === impl Configuration ===
 
 impl Configuration {
-    /// Reads a file.
+    /// Parses a configuration file.
     pub(crate) fn read(text: &[u8]) -> Result<Self, String> {
         let mut read: Self = strict(text, "AuthorizationConfiguration", &VERSIONS)?;
         for hook in read.authorizers.iter_mut().filter_map(|entry| entry.webhook.as_mut()) {
@@ -127,7 +127,7 @@ impl Configuration {
         if misnamed.is_empty() { Ok(read) } else { Err(field::aggregate(&misnamed)) }
     }
 
-    /// The same out of the flags of old. The words of refusals are upstream's.
+    /// Builds the configuration from the legacy flags. The error messages are upstream's.
     pub(crate) fn of_flags(args: &AuthorizationArgs) -> Result<Self, String> {
         let modes = &args.authorization_mode;
         if let Some(unknown) = modes.iter().find(|mode| !TYPES.contains(&mode.as_str())) {
@@ -193,7 +193,7 @@ impl Hook {
         }
     }
 
-    /// Its conditions.
+    /// The match conditions.
     #[must_use]
     pub(crate) fn conditions(&self) -> &[MatchCondition] {
         self.match_conditions.as_deref().unwrap_or_default()
@@ -203,7 +203,7 @@ impl Hook {
 // === impl Length ===
 
 impl Length {
-    /// It as time; less than none is none.
+    /// Converts to a `Duration`. Negative values become zero.
     #[must_use]
     pub(crate) fn time(self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))

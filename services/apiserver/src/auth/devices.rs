@@ -22,20 +22,20 @@ use crate::contract::{Context, Objects, UserInfo};
 const GROUP: &str = "resource.k8s.io";
 const ADMIN_LABEL: &str = "resource.kubernetes.io/admin-access";
 
-/// Judges one request's write.
+/// Authorizes one request's write.
 pub(crate) struct Guard<'a> {
     /// The request.
     pub(crate) context: &'a Context,
-    /// Who is asked about rights.
+    /// Checks the caller's permissions.
     pub(crate) authorizer: &'a Authorizer,
-    /// Where namespaces are read.
+    /// The source of namespaces.
     pub(crate) objects: &'a dyn Objects,
 }
 
 impl Guard<'_> {
-    /// What of this write the caller may not do. Anything but claims and their templates passes.
+    /// Errors for the parts of this write that the caller may not make. Only claims and claim templates are checked.
     pub(crate) async fn errors(&self, kind: &Kind, subresource: &str, new: &Value, old: Option<&Value>) -> ErrorList {
-        // Boxed: they are rare, and every write's future would have room for them.
+        // Boxed, because these are rare and would otherwise enlarge every write's future.
         match (&*kind.group, &*kind.plural, subresource, old) {
             (GROUP, "resourceclaims", "", None) => Box::pin(self.requests(new, &new["spec"])).await,
             (GROUP, "resourceclaimtemplates", "", None) => Box::pin(self.requests(new, &new["spec"]["spec"])).await,
@@ -62,7 +62,7 @@ impl Guard<'_> {
         if new["allocation"] != old["allocation"] || new["reservedFor"] != old["reservedFor"] {
             errors.extend(self.binding().await.map(|why| field::forbidden(&allocation, why)));
         }
-        // With an allocation go the statuses of its devices, whoever takes it away.
+        // Removing an allocation also removes its device statuses, without a per-driver check.
         if !new["allocation"].is_null() {
             let is_local = runs_at(&self.context.user, &new["allocation"]);
             for driver in changed_drivers(new, old) {
@@ -95,7 +95,8 @@ impl Guard<'_> {
         Ok(namespace.label(ADMIN_LABEL) == Some("true"))
     }
 
-    /// Why the caller may not allocate and reserve. Devices are the cluster's, so no right in a namespace will do.
+    /// Why the caller may not allocate and reserve. Devices are cluster-scoped, so a namespaced permission is not
+    /// enough.
     async fn binding(&self) -> Option<String> {
         let question = Attributes { subresource: "binding", ..Attributes::of(&self.context.info).named("", "") };
         let (verb, why) = (question.verb, self.refusal(&question).await?);
@@ -105,7 +106,7 @@ impl Guard<'_> {
         ))
     }
 
-    /// Why the caller may not speak for a driver. `is_local`: it runs on the node that has the devices.
+    /// Why the caller may not act for a driver. `is_local`: the caller runs on the node that has the devices.
     async fn driver(&self, name: &str, is_local: bool) -> Option<String> {
         let info = &self.context.info;
         let reaches: &[&str] = if is_local { &["associated-node", "arbitrary-node"] } else { &["arbitrary-node"] };
@@ -132,7 +133,7 @@ impl Guard<'_> {
     }
 }
 
-/// The first device that a status gives with admin access.
+/// The index of the first device that a status allocates with admin access.
 fn admin_result(status: &Value) -> Option<usize> {
     items(&status["allocation"]["devices"]["results"]).position(|result| result["adminAccess"] == true)
 }

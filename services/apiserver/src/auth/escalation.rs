@@ -15,9 +15,9 @@ use super::rbac::{GROUP, PolicyRule, RoleRef, covers};
 use crate::contract::UserInfo;
 use crate::contract::user::quoted_list;
 
-/// A write of an object of RBAC's group.
+/// A write to an object in the RBAC API group.
 pub(crate) struct Write<'a> {
-    /// Who writes.
+    /// The requesting user.
     pub(crate) user: &'a UserInfo,
     /// `roles`, `clusterroles`, `rolebindings` or `clusterrolebindings`.
     pub(crate) resource: &'a str,
@@ -25,13 +25,13 @@ pub(crate) struct Write<'a> {
     pub(crate) namespace: &'a str,
     /// Its name in the request; empty on create.
     pub(crate) name: &'a str,
-    /// The object as it will be.
+    /// The new object.
     pub(crate) object: &'a Value,
-    /// The object as it is, on update.
+    /// The existing object, on update.
     pub(crate) old: Option<&'a Value>,
 }
 
-/// Refuses a write that would give more than the writer holds. Anything but RBAC's four resources passes.
+/// Rejects a write that would grant more permissions than the user holds. Only the four RBAC resources are checked.
 pub(crate) fn check(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
     if write.user.is_privileged() {
         return Ok(());
@@ -51,7 +51,7 @@ fn check_role(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
     }
     let rules = write.object.get("rules").and_then(|rules| Vec::deserialize(rules).ok()).unwrap_or_default();
     confirm(judge, write, &rules)?;
-    // An aggregation can gather anything, so it takes everything.
+    // An aggregation rule can collect any permission, so it requires all permissions.
     if (aggregates(write.object) || write.old.is_some_and(aggregates)) && confirm(judge, write, &everything()).is_err()
     {
         let message = "must have cluster-admin privileges to use the aggregationRule";
@@ -93,7 +93,7 @@ fn aggregates(role: &Value) -> bool {
     role.pointer("/aggregationRule/clusterRoleSelectors").and_then(Value::as_array).is_some_and(|list| !list.is_empty())
 }
 
-/// The rules of who may do everything.
+/// The rules that grant every permission.
 pub(super) fn everything() -> [PolicyRule; 2] {
     let star = || vec!["*".to_owned()];
     [

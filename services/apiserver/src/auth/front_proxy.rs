@@ -6,22 +6,22 @@ use trireme_service::access::{Caller, IdentityHeaders};
 use super::certificate::CertificateAuthority;
 use crate::contract::UserInfo;
 
-/// What `--requestheader-*` says.
+/// The `--requestheader-*` settings.
 #[derive(Clone)]
 pub(crate) struct FrontProxy {
-    /// The CA of front proxies; never the one of clients.
+    /// The front proxy CA, which is never the client CA.
     pub(crate) authority: CertificateAuthority,
-    /// The common names that may vouch; empty admits all.
+    /// The allowed common names of proxies; empty allows all.
     pub(crate) allowed_names: Vec<String>,
-    /// Where they say who asks.
+    /// The headers that carry the user's identity.
     pub(crate) headers: IdentityHeaders,
 }
 
 impl FrontProxy {
-    /// The vouched-for user; `None` if this is not a front proxy's request.
+    /// The user that the proxy asserts; `None` if the request is not from a front proxy.
     #[must_use]
     pub(crate) fn authenticate(&self, chain: &[CertificateDer<'_>], headers: &[(String, String)]) -> Option<UserInfo> {
-        // Looked at first: most who show a certificate are no proxies.
+        // Check the headers first, because most clients with a certificate are not proxies.
         let Caller { name, uid, groups, extra } = self.headers.caller(headers)?;
         let proxy = self.authority.authenticate(chain).ok()?;
         let may_vouch = self.allowed_names.is_empty() || self.allowed_names.contains(&proxy.name);

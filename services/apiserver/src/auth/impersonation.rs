@@ -20,7 +20,7 @@ use crate::contract::user::{
 };
 
 const AUTHENTICATION: &str = "authentication.k8s.io";
-/// From how many values on a single question for all of them is tried first.
+/// With at least this many values, a single wildcard check is tried first.
 const MANY: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,16 +35,16 @@ enum Mode {
 const MODES: [Mode; 5] =
     [Mode::AssociatedNode, Mode::ArbitraryNode, Mode::ServiceAccount, Mode::UserInfo, Mode::Legacy];
 
-/// Another user that a caller acts as.
+/// The user that a caller impersonates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Impersonated {
-    /// The other.
+    /// The impersonated user.
     pub(crate) user: UserInfo,
     /// The verb of the constrained mode that allows it; empty for the legacy one.
     pub(crate) constraint: String,
 }
 
-/// The user that the headers ask for, if they do, and if `caller` may act so.
+/// The user that the headers request, if any, provided that `caller` may impersonate it.
 pub(crate) fn apply(
     judge: &Decider,
     caller: &UserInfo,
@@ -66,7 +66,7 @@ pub(crate) fn apply(
     Err(first.unwrap_or_else(|| Status::internal("all impersonation modes failed")))
 }
 
-/// Reads the headers; `None` without any of them.
+/// Parses the impersonation headers; `None` if there are none.
 fn wanted(headers: &[(String, String)]) -> Result<Option<UserInfo>, Status> {
     let mut user = UserInfo::default();
     for (name, value) in headers {

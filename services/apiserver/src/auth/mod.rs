@@ -41,7 +41,7 @@ pub(crate) use authenticator::Authenticator;
 pub(crate) use authorizer::{Authorizer, Decider};
 pub(crate) use build::{Parts, build};
 
-/// How long an expression about who asks may take: it holds a thread.
+/// The time limit for an expression about the caller, which blocks a thread while it runs.
 const EVALUATION: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -19,10 +19,10 @@ use references::Reference;
 /// The namespace of the nodes' Leases.
 pub(crate) const LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// Decides for members of system:nodes.
+/// Authorizes members of system:nodes.
 pub(crate) struct NodeAuthorizer {
     reader: Arc<dyn Reader>,
-    /// What every node may do alike.
+    /// The permissions common to all nodes.
     rules: Vec<PolicyRule>,
     pods: Option<Arc<Kind>>,
     volumes: Option<Arc<Kind>>,
@@ -46,7 +46,7 @@ impl NodeAuthorizer {
         }
     }
 
-    /// May this kubelet do this? No opinion on anyone else.
+    /// Authorizes a kubelet. Has no opinion on other users.
     #[must_use]
     pub(crate) fn authorize(&self, user: &UserInfo, asked: &Attributes<'_>) -> Decision {
         let Some(node) = user.node_name() else { return Decision::no_opinion("") };
@@ -62,7 +62,7 @@ impl NodeAuthorizer {
         }
     }
 
-    /// Answers for the resources of which a node gets a part only.
+    /// Handles the resources of which a node may access only a subset.
     fn subdivided(&self, node: &str, asked: &Attributes<'_>) -> Option<Result<(), String>> {
         Some(match (asked.group, asked.resource) {
             ("", "secrets") => self.read_referenced(node, Reference::Secret, asked),
@@ -124,7 +124,7 @@ impl NodeAuthorizer {
             ("", "list" | "watch") if asked.selects("spec.nodeName", node) => Ok(()),
             ("", "list" | "watch") if !asked.name.is_empty() => self.bound(node, self.pods.as_ref(), asked),
             ("", "list" | "watch") => Err("can only list/watch pods with spec.nodeName field selector".into()),
-            // Mirror pods, status and eviction of its own pods: NodeRestriction looks at the rest.
+            // Mirror pods, and status and eviction of its own pods. NodeRestriction checks the rest.
             ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Ok(()),
             _ => Err(String::new()),
         }
@@ -152,7 +152,7 @@ impl NodeAuthorizer {
             return Err("nodes may not access the status subresource of PodCertificateRequests".into());
         }
         match asked.verb {
-            // NodeRestriction looks at what is asked for.
+            // NodeRestriction checks the request's contents.
             "create" => Ok(()),
             "get" => self.bound(node, self.certificate_requests.as_ref(), asked),
             "list" | "watch" if asked.selects("spec.nodeName", node) => Ok(()),
@@ -178,7 +178,7 @@ impl NodeAuthorizer {
             return Err("No Object name found".into());
         }
         let mut pods = self.pods_of(node, Some(asked.namespace));
-        // The claim of an ephemeral volume is named by none.
+        // A pod does not contain the name of an ephemeral volume's claim.
         let may = |pod: &Stored| what == Reference::Claim || names(pod, asked.name);
         let direct = pods.any(|pod| may(&pod) && references::pod_refers(&pod.value(), what, asked.name));
         let by_volume = || {
@@ -204,7 +204,7 @@ impl NodeAuthorizer {
         self.pods_of(node, Some(namespace)).any(|pod| references::pod_refers(&pod.value(), Reference::Claim, name))
     }
 
-    /// The pods of the node, one after the other: none is read that is not looked at.
+    /// The node's pods, read lazily.
     fn pods_of<'a>(&'a self, node: &'a str, namespace: Option<&'a str>) -> impl Iterator<Item = Arc<Stored>> + 'a {
         let own = move |pod: &Arc<Stored>| {
             pod.fields.iter().any(|(field, value)| &**field == "spec.nodeName" && &**value == node)
@@ -217,8 +217,8 @@ impl NodeAuthorizer {
     }
 }
 
-/// Whether the object's text holds the name at all. What is no name is not to be parsed for it: most objects of a
-/// cluster are none of what a node asks about.
+/// Whether the object's raw text contains the name. This avoids parsing the many objects that are irrelevant to the
+/// node's request.
 fn names(stored: &Stored, name: &str) -> bool {
     std::str::from_utf8(&stored.body).is_ok_and(|body| body.contains(name))
 }

@@ -20,7 +20,7 @@ pub(crate) const HISTORY_READERS: &str = "trireme:history-reader";
 const BOOTSTRAPPING: &str = "kubernetes.io/bootstrapping";
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
-/// A role of the policy.
+/// A bootstrap role.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Role {
     /// Its namespace; empty for a cluster role.
@@ -29,13 +29,13 @@ pub(crate) struct Role {
     pub(crate) name: String,
     /// Its rules.
     pub(crate) rules: Vec<PolicyRule>,
-    /// The aggregated role that its rules go into.
+    /// The role into which its rules are aggregated.
     pub(crate) into: Option<String>,
-    /// It has no rules of its own: it gathers those of the roles that go into this one.
+    /// If set, the role has no rules of its own and aggregates the roles whose `into` has this value.
     pub(crate) from: Option<String>,
 }
 
-/// A binding of the policy.
+/// A bootstrap binding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Binding {
     /// Its namespace; empty for a cluster role binding.
@@ -44,13 +44,13 @@ pub(crate) struct Binding {
     pub(crate) name: String,
     /// `Role` or `ClusterRole`.
     pub(crate) role_kind: String,
-    /// The role it gives.
+    /// The role that it grants.
     pub(crate) role: String,
     /// `user:…`, `group:…` or `sa:namespace/name`.
     pub(crate) subjects: Vec<String>,
 }
 
-/// All default roles: of the cluster, then of namespaces.
+/// All default roles: cluster roles first, then namespaced ones.
 #[must_use]
 pub(crate) fn roles() -> Vec<Role> {
     let mut all = parse_roles(CLUSTER_ROLES, false);
@@ -60,7 +60,7 @@ pub(crate) fn roles() -> Vec<Role> {
     all
 }
 
-/// All default bindings: of the cluster, then of namespaces.
+/// All default bindings: cluster role bindings first, then namespaced ones.
 #[must_use]
 pub(crate) fn bindings() -> Vec<Binding> {
     let mut all = parse_bindings(CLUSTER_ROLE_BINDINGS, false);
@@ -70,7 +70,7 @@ pub(crate) fn bindings() -> Vec<Binding> {
     all
 }
 
-/// What every node may do: the rules of the role system:node.
+/// The permissions of every node: the rules of the role system:node.
 #[must_use]
 pub(crate) fn node_rules() -> Vec<PolicyRule> {
     let node = parse_roles(CLUSTER_ROLES, false).into_iter().find(|role| role.name == "system:node");
@@ -142,7 +142,7 @@ fn parse_bindings(table: &str, namespaced: bool) -> Vec<Binding> {
 }
 
 fn metadata(namespace: &str, name: &str) -> Value {
-    // Who selects Kubernetes' defaults gets no others.
+    // A selector for Kubernetes' defaults must not match Trireme's.
     let whose = if name.starts_with("trireme:") { "trireme-defaults" } else { "rbac-defaults" };
     let mut metadata = json!({
         "name": name,

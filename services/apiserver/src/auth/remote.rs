@@ -15,35 +15,35 @@ use tokio::time::{Instant, timeout};
 use crate::contract::Authenticated;
 use crate::lookup_cache::LookupCache;
 
-/// How long somebody may take.
+/// The timeout for a remote authenticator.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// So many tokens are remembered.
+/// The maximum number of cached tokens.
 const REMEMBERED: usize = 32 * 1024;
 
-/// Whose a token is: nobody's that is known, or the error that is told whoever asks for a review.
+/// A token's user, `None` if the token is unknown, or the error to report in a token review.
 pub(crate) type Answer = Result<Option<Authenticated>, String>;
 
-/// Somebody who knows tokens that this server can't judge alone.
+/// An authenticator for tokens that this server cannot verify by itself.
 #[async_trait]
 pub(crate) trait RemoteAuthenticator: Send + Sync {
-    /// Whose the token is towards one of these audiences.
+    /// Authenticates the token for one of these audiences.
     async fn vouch(&self, token: &str, audiences: &[String]) -> Answer;
 }
 
-/// Somebody whose answers are remembered.
+/// A remote authenticator with a result cache.
 pub(crate) struct Remembered {
     voucher: Arc<dyn RemoteAuthenticator>,
-    /// How long who was known stays so, and who was not. Errors are not remembered.
+    /// The cache TTLs for accepted and for unknown tokens. Errors are not cached.
     lives: (Duration, Duration),
     known: LookupCache<Option<Authenticated>>,
-    /// What is being asked now.
+    /// The requests in flight.
     open: Open,
 }
 
-/// The answers that somebody waits for.
+/// The pending results that callers are waiting for.
 type Open = Mutex<HashMap<String, Arc<OnceCell<Answer>>>>;
 
-/// Somebody who waits for one.
+/// A caller that is waiting for a result.
 struct Waiting<'a> {
     open: &'a Open,
     key: String,
@@ -53,13 +53,13 @@ struct Waiting<'a> {
 // === impl Remembered ===
 
 impl Remembered {
-    /// Remembers who a token was found to be of for `good`, and that it was nobody's for `bad`.
+    /// Caches accepted tokens for `good` and unknown tokens for `bad`.
     #[must_use]
     pub(crate) fn new(voucher: Arc<dyn RemoteAuthenticator>, good: Duration, bad: Duration) -> Self {
         Self { voucher, lives: (good, bad), known: LookupCache::new(REMEMBERED), open: Mutex::default() }
     }
 
-    /// Whose the token is towards one of these audiences.
+    /// Authenticates the token for one of these audiences.
     pub(crate) async fn authenticate(&self, token: &str, audiences: &[String]) -> Answer {
         let (key, began) = (digest(token, audiences), Instant::now());
         let (status, answer) = match self.known.get(&key) {
@@ -99,10 +99,10 @@ impl<'a> Waiting<'a> {
 }
 
 impl Drop for Waiting<'_> {
-    /// Who comes after the answer looks for it in the memory; who gave up leaves the question to others who wait.
+    /// Later callers find the result in the cache. A cancelled caller leaves the request to the remaining waiters.
     fn drop(&mut self) {
         let mut open = self.open.lock();
-        // Let go of before the lock is: two who leave at once would each count the other.
+        // Drop this before releasing the lock, or two callers leaving at once would each count the other.
         let answer = std::mem::take(&mut self.answer);
         let is_over = answer.initialized() || Arc::strong_count(&answer) == 2;
         if is_over && open.get(&self.key).is_some_and(|there| Arc::ptr_eq(there, &answer)) {
@@ -111,7 +111,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// Of a token and the audiences that it is shown to: no token is kept.
+/// The cache key: a digest of the token and its audiences, so that no token is stored.
 fn digest(token: &str, audiences: &[String]) -> String {
     let mut digest = Sha256::new();
     for text in std::iter::once(token).chain(audiences.iter().map(String::as_str)) {
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use crate::contract::UserInfo;
 
-    /// Knows `good`, does not know `bad`, and fails at all else.
+    /// Accepts `good`, does not know `bad`, and fails for anything else.
     #[derive(Default)]
     struct Counting(AtomicUsize);
 

@@ -12,7 +12,7 @@ use super::attributes::{Requirement, Selectors};
 const LIST_OPERATORS: &str = "must be specified when `operator` is 'In' or 'NotIn'";
 const BARE_OPERATORS: &str = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
 
-/// What is wrong with both selectors of `spec.resourceAttributes`.
+/// Validates both selectors of `spec.resourceAttributes`.
 pub(super) fn validate(attributes: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let at = Path::new("spec.resourceAttributes");
@@ -43,7 +43,7 @@ fn check(requirement: &Value, of_labels: bool, at: &Path, errors: &mut ErrorList
     if !of_labels && key.is_empty() {
         errors.push(field::required(&at.child("key"), "must be specified"));
     }
-    // Operators that only newer clients know are let through.
+    // Unknown operators are accepted, since newer clients may send them.
     match text(requirement, "operator") {
         "In" | "NotIn" if values.is_empty() => errors.push(field::required(&at.child("values"), LIST_OPERATORS)),
         "Exists" | "DoesNotExist" if !values.is_empty() => {
@@ -61,7 +61,7 @@ fn check(requirement: &Value, of_labels: bool, at: &Path, errors: &mut ErrorList
     }
 }
 
-/// What both selectors ask for, and what could not be understood of them.
+/// The requirements of both selectors, and an error for any part that could not be parsed.
 pub(super) fn read(attributes: &Value) -> (Selectors, Option<String>) {
     let (fields, of_fields) = read_fields(&attributes["fieldSelector"]);
     let (labels, of_labels) = read_labels(&attributes["labelSelector"]);
@@ -79,7 +79,7 @@ pub(super) fn read(attributes: &Value) -> (Selectors, Option<String>) {
     (Selectors { fields, labels }, (!told.is_empty()).then(|| told.join("; ")))
 }
 
-/// How much of a selector was understood.
+/// How much of a selector was parsed.
 enum Understood {
     All,
     Some,
@@ -148,7 +148,7 @@ mod tests {
         validate(&attributes).iter().map(ToString::to_string).collect()
     }
 
-    /// As kube-apiserver 1.37 refuses them.
+    /// As kube-apiserver 1.37 rejects them.
     #[test]
     fn empty_and_nameless_selectors_are_refused() {
         assert_eq!(

@@ -17,7 +17,7 @@ use super::review_selectors;
 use crate::contract::{Context, UserInfo};
 use crate::input::text::Text;
 
-/// The kinds of reviews.
+/// The review kinds.
 const KINDS: [&str; 6] = [
     "LocalSubjectAccessReview",
     "SelfSubjectAccessReview",
@@ -27,7 +27,7 @@ const KINDS: [&str; 6] = [
     "TokenReview",
 ];
 
-/// Answers reviews.
+/// Handles authentication and authorization reviews.
 #[derive(Clone)]
 pub(crate) struct Reviews {
     authenticator: Authenticator,
@@ -35,19 +35,19 @@ pub(crate) struct Reviews {
 }
 
 impl Reviews {
-    /// Reviews by these two.
+    /// Creates a handler from an authenticator and an authorizer.
     #[must_use]
     pub(crate) fn new(authenticator: Authenticator, authorizer: Authorizer) -> Self {
         Self { authenticator, authorizer }
     }
 
-    /// Whether a kind is that of a review.
+    /// Whether a kind is a review kind.
     #[must_use]
     pub(crate) fn know(kind: &str) -> bool {
         KINDS.contains(&kind)
     }
 
-    /// Whether the review of this kind can be answered; if not, why.
+    /// Validates a review of this kind.
     pub(crate) fn check(kind: &str, namespace: &str, review: &Value) -> Result<(), Status> {
         match kind {
             "TokenReview" if tree::text(review, &["spec", "token"]).is_empty() => {
@@ -63,7 +63,7 @@ impl Reviews {
         }
     }
 
-    /// Answers the review of this kind, which was checked.
+    /// Evaluates a review of this kind, which must already be validated.
     pub(crate) async fn answer(&self, context: &Context, kind: &str, mut review: Value) -> Value {
         let spec = &review["spec"];
         review["status"] = match kind {
@@ -142,7 +142,7 @@ impl Reviews {
     }
 }
 
-/// What is wrong with a question about somebody's access; of a local one the request says the namespace.
+/// Validates an access review. For a local review the namespace comes from the request.
 fn check_access(kind: &str, namespace: &str, review: &Value) -> Result<(), Status> {
     let spec = &review["spec"];
     let mut errors = one_question(spec);
@@ -159,7 +159,7 @@ fn check_access(kind: &str, namespace: &str, review: &Value) -> Result<(), Statu
     refuse(errors)
 }
 
-/// What of a local question is not about its namespace.
+/// Errors for the parts of a local review that are outside its namespace.
 fn elsewhere(spec: &Value, namespace: &str) -> ErrorList {
     let mut errors = ErrorList::new();
     let asked = tree::text(spec, &["resourceAttributes", "namespace"]);
@@ -225,7 +225,7 @@ fn one_question(spec: &Value) -> ErrorList {
     vec![field::invalid(&Path::new("spec"), &go_form(path), message)]
 }
 
-/// The internal form of the attributes of a path: upstream prints it with Go's field names.
+/// The internal form of non-resource attributes, which upstream prints with Go field names.
 fn go_form(path: &Value) -> Value {
     if path.is_null() {
         return Value::Null;
@@ -255,7 +255,7 @@ fn empty_metadata(review: &Value, path: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// Upstream names neither kind nor object here: the internal object has no kind.
+/// Upstream names neither the kind nor the object here, because the internal object has no kind.
 fn refuse(errors: ErrorList) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());

@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use trireme_service::tls::{self, ClientAuth, Identity};
 
-/// What it was asked.
+/// A received request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Received {
     pub(crate) path: String,
@@ -16,20 +16,20 @@ pub(crate) struct Received {
     pub(crate) body: String,
 }
 
-/// What it answers, of its origin and what it is asked: a code and JSON.
+/// Computes the status code and JSON body from the server's origin and the request.
 type Answer = dyn Fn(&str, &Received) -> (u16, String) + Send + Sync;
 
-/// A running site.
+/// A running test server.
 pub(crate) struct Site {
-    /// Its scheme and where it is.
+    /// Its scheme and address.
     pub(crate) origin: String,
-    /// Who vouches for it, as PEM.
+    /// Its CA certificate, as PEM.
     pub(crate) authority: String,
     asked: Arc<Mutex<Vec<Received>>>,
 }
 
 impl Site {
-    /// Starts one.
+    /// Starts a server.
     pub(crate) async fn start(answer: impl Fn(&str, &Received) -> (u16, String) + Send + Sync + 'static) -> Self {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
@@ -38,7 +38,7 @@ impl Site {
         Self::open(Some(acceptor), certificate, Arc::new(answer)).await
     }
 
-    /// The same without TLS.
+    /// Starts a server without TLS.
     pub(crate) async fn plain(answer: impl Fn(&str, &Received) -> (u16, String) + Send + Sync + 'static) -> Self {
         Self::open(None, String::new(), Arc::new(answer)).await
     }
@@ -54,7 +54,7 @@ impl Site {
                 let (acceptor, origin, asked, answer) =
                     (acceptor.clone(), origin.clone(), asked.clone(), answer.clone());
                 tokio::spawn(async move {
-                    // Clients leave as they like.
+                    // Clients may disconnect at any time.
                     let _ = match acceptor {
                         Some(acceptor) => match acceptor.accept(stream).await {
                             Ok(stream) => serve(BufReader::new(stream), &origin, &asked, &*answer).await,
@@ -68,13 +68,13 @@ impl Site {
         site
     }
 
-    /// All that it was asked, in order.
+    /// All received requests, in order.
     pub(crate) fn asked(&self) -> Vec<Received> {
         self.asked.lock().clone()
     }
 }
 
-/// Answers the requests of a connection, one after the other.
+/// Serves the requests of one connection in order.
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: BufReader<S>,
     origin: &str,

@@ -12,7 +12,7 @@ use trireme_machinery::meta;
 use crate::contract::{Reader, Stored};
 use crate::storage::codec::Codec;
 
-/// A reader over objects that tests put in.
+/// A reader over objects supplied by tests.
 #[derive(Default)]
 pub(crate) struct Objects {
     objects: RwLock<BTreeMap<(String, String, String), Arc<Stored>>>,

@@ -12,15 +12,15 @@ use crate::contract::{Authenticated, UserInfo};
 use crate::webhooks::client::TIMEOUT;
 use crate::webhooks::{Remote, RetryPolicy, verdict};
 
-/// The webhook.
+/// The token authentication webhook.
 pub(crate) struct TokenWebhook {
-    /// Where it is.
+    /// The webhook's endpoint.
     pub(crate) remote: Remote,
-    /// The version of the TokenReview that it is sent.
+    /// The TokenReview version to send.
     pub(crate) version: String,
-    /// The API server's own audiences: those of a webhook that does not speak of any.
+    /// The API server's own audiences, which are assumed if the webhook returns none.
     pub(crate) audiences: Vec<String>,
-    /// How long it is left alone after its first failure.
+    /// The initial retry backoff.
     pub(crate) pause: Duration,
 }
 
@@ -78,7 +78,7 @@ mod tests {
         webhook.vouch(token, &["api".to_owned(), "other".to_owned()]).await
     }
 
-    /// As the documentation of webhook token authentication has the exchange.
+    /// The exchange from the webhook token authentication documentation.
     #[tokio::test]
     async fn the_webhook_says_whose_a_token_is() {
         let server = Loopback::start(|review| {

@@ -21,31 +21,31 @@ use crate::webhooks::{Clients, Remote, RetryPolicy, verdict};
 pub(super) use conditions::Conditions;
 use review::Version;
 
-/// So many answers are remembered.
+/// The maximum number of cached responses.
 const MOST: usize = 8192;
-/// What a caller says of himself and of what he wants is remembered only if it is shorter.
+/// A response is cached only if the caller-controlled attributes are shorter than this.
 const LONGEST: usize = 10_000;
-/// The first pause after a call that failed.
+/// The initial retry backoff.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The authorizer.
+/// The webhook authorizer.
 pub(crate) struct Webhook {
     name: String,
     remote: Remote,
     version: Version,
     patience: RetryPolicy,
-    /// What no answer means.
+    /// The verdict when the call fails.
     silence: Verdict,
     conditions: Conditions,
-    /// How long a yes counts, and how long anything else.
+    /// The cache TTLs for allowed requests and for all others.
     lives: [Duration; 2],
     answers: LookupCache<Decision, Digest>,
 }
 
-/// What it is asked.
+/// A request to the webhook.
 pub(crate) struct Question {
     spec: Value,
-    /// Tells it from other questions.
+    /// The cache key.
     pub(super) key: Digest,
     is_short: bool,
 }
@@ -74,7 +74,7 @@ impl Webhook {
         })
     }
 
-    /// What it is to be asked about a request; or the decision, if it is not to be asked.
+    /// The review to send for a request, or the decision if the webhook is not to be called.
     pub(super) fn question(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Result<Question, Decision> {
         if !self.conditions.is_empty() {
             match self.conditions.hold(&review::spec(user, attributes, true)) {
@@ -90,12 +90,12 @@ impl Webhook {
         Ok(Question { key: digest(&spec.to_string()), spec, is_short })
     }
 
-    /// What it said, if that counts still.
+    /// The cached decision, if it has not expired.
     pub(super) fn remembered(&self, question: &Question) -> Option<Decision> {
         self.answers.get(&question.key)
     }
 
-    /// Asks it.
+    /// Calls the webhook.
     pub(super) async fn ask(&self, question: &Question, deadline: Instant) -> Decision {
         let begun = Instant::now();
         let review = self.version.review(&question.spec).to_string();

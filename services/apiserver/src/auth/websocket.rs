@@ -6,15 +6,15 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use http::header::{HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 
-/// What the protocol begins with that is none.
+/// The prefix of the pseudo-protocol that carries a token.
 const PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// Whether what is offered as a protocol is a token.
+/// Whether an offered protocol is a token.
 pub(crate) fn is_token(offer: &str) -> bool {
     offer.starts_with(PREFIX)
 }
 
-/// The token among the protocols that a client offers; `offered` are the values of the header.
+/// The token among a client's offered protocols. `offered` holds the header values.
 pub(super) fn token(offered: &[String]) -> Result<Option<String>, &'static str> {
     let protocols = || offered.iter().flat_map(|value| value.split(',')).map(str::trim);
     let mut tokens = protocols().filter_map(|protocol| protocol.strip_prefix(PREFIX));
@@ -27,14 +27,14 @@ pub(super) fn token(offered: &[String]) -> Result<Option<String>, &'static str> 
     if token.is_empty() {
         return Ok(None);
     }
-    // The answer has to name one of the protocols, and it is not to be the token.
+    // The response must name one of the protocols, and that must not be the token.
     if protocols().all(is_token) {
         return Err("missing additional subprotocol");
     }
     Ok(Some(token))
 }
 
-/// Takes the token out of the protocols that are offered: nobody behind us is to see it.
+/// Removes the token from the offered protocols, so that no backend sees it.
 pub(crate) fn forget_token(headers: &mut HeaderMap) {
     let values = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let offered: Vec<String> =

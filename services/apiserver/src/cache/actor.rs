@@ -24,10 +24,10 @@ use crate::storage::codec::{self, Codec};
 use crate::storage::follow::{Feed, key_of};
 use crate::storage::{Encryption, causes, keys};
 
-/// How many steps of the feed are taken before anything is published.
+/// The maximum number of feed messages applied before publishing.
 const BATCH: usize = 256;
 const COMMANDS: usize = 256;
-/// How often watchers that went away are forgotten where nothing happens, and writes that came to nothing.
+/// How often closed watchers of idle resources, and pending writes that never committed, are removed.
 const SWEEP: Duration = Duration::from_secs(30);
 
 /// Owns the resources. Run it with [`Actor::run`].
@@ -41,9 +41,9 @@ pub(crate) struct Actor {
     commands: mpsc::Receiver<Subscribe>,
     feed: mpsc::Receiver<Feed>,
     pending_writes: PendingWrites,
-    /// Values whose key a plugin has not told yet, by key.
+    /// Values whose encryption key the KMS plugin has not provided yet, by store key.
     locked: BTreeMap<Box<str>, KeyValue>,
-    /// How many snapshots were published.
+    /// The number of snapshots published.
     editions: u64,
     answers: watch::Receiver<()>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Actor {
 // === impl Actor ===
 
 impl Actor {
-    /// The cache of all stored kinds, and of those that are stored without being served; and its actor.
+    /// Creates the cache and its actor for all stored kinds, including those that are stored but not served.
     pub(crate) fn new(
         kinds: &Registry,
         unserved: impl IntoIterator<Item = Arc<trireme_kinds::Kind>>,
@@ -97,14 +97,15 @@ impl Actor {
         (cache, actor)
     }
 
-    /// Keeps some built-in kinds from clients. The server itself goes on working with them. Called before anybody has asked for kinds.
+    /// Hides some built-in kinds from clients. The server still uses them internally. Call this before the kinds are
+    /// first read.
     pub(crate) fn hide(&mut self, kinds: &[Arc<trireme_kinds::Kind>]) {
         if !kinds.is_empty() {
             self.definitions.hide(kinds);
         }
     }
 
-    /// Works until the feed ends.
+    /// Runs until the feed ends.
     pub(crate) async fn run(mut self) {
         let mut batch = Vec::with_capacity(BATCH);
         let mut sweep = interval_at(Instant::now() + SWEEP, SWEEP);
@@ -139,7 +140,7 @@ impl Actor {
                     head = Head { revision, synced: false };
                 }
                 Feed::Revision { revision, events } => {
-                    // Doubled messages end here.
+                    // Ignore duplicate messages.
                     if revision > head.revision {
                         self.revision(revision, events);
                         head.revision = revision;
@@ -157,8 +158,8 @@ impl Actor {
         self.resources.values_mut().for_each(|resource| resource.publish(&mut self.editions));
     }
 
-    /// Tries what could not be opened once more. What could is seen by all who look at objects: watchers list again, what was
-    /// derived is made anew since there is another edition, and who waits for changes is woken though nothing was written.
+    /// Retries the values that could not be decrypted. Successes reach every consumer: watchers relist, derived data is
+    /// rebuilt because the edition changes, and tasks waiting for changes are woken although nothing was written.
     async fn unlock(&mut self) {
         let locked = std::mem::take(&mut self.locked);
         self.sealing.learn(locked.values().map(|kv| &kv.value)).await;
@@ -168,19 +169,19 @@ impl Actor {
                 self.locked.insert(key, kv);
                 continue;
             }
-            // What nobody has defined yet is read with its definition.
+            // A value of an undefined kind is decoded once its CRD arrives.
             let Some((resource, Ok(stored))) = self.read(&kv) else { continue };
             if let Some(resource) = self.resources.get_mut(resource) {
                 resource.find(stored, head);
             }
         }
-        // Definitions may have been among them.
+        // The decrypted values may include CRDs.
         self.define(head);
         self.publish();
         self.head.send_modify(|_| {});
     }
 
-    /// Keeps a value that can be opened once its plugin answers.
+    /// Holds a value that can be decrypted once its KMS plugin responds.
     fn keep_locked(&mut self, kv: &KeyValue) {
         if let Some(key) = key_of(kv).filter(|_| self.sealing.is_locked(&kv.value)) {
             self.locked.insert(key.into(), kv.clone());
@@ -268,22 +269,22 @@ impl Actor {
         }
     }
 
-    /// Keeps a value of a kind that nobody has defined yet.
+    /// Holds a value of a kind that has no CRD yet.
     fn stray(&mut self, kv: KeyValue) {
         if let Some(key) = key_of(&kv).filter(|key| keys::resources(&self.root, key).next().is_some()) {
             self.definitions.strays.insert(key.into(), kv);
         }
     }
 
-    /// Serves what is defined now.
+    /// Updates the served resources to match the current CRDs.
     fn define(&mut self, revision: i64) {
         let Some(definitions) = self.resources.get(definitions::RESOURCE) else { return };
         let Some(changes) = self.definitions.update(definitions.objects()) else { return };
         for (name, slot) in changes {
-            // Its watches end without an error, behind the events that they have, as upstream's do.
+            // Its watches end without an error after their queued events, as upstream's do.
             let before = self.resources.remove(&name).map(Resource::unwatched);
             let Some(slot) = slot else {
-                // Objects outlive a definition whose finalizer was taken away, and the next one of its name has them.
+                // Objects outlive a CRD whose finalizer was removed, and the next CRD of that name inherits them.
                 self.resources.extend(before.filter(|before| !before.is_empty()).map(|before| (name, before)));
                 continue;
             };
@@ -295,7 +296,7 @@ impl Actor {
                 Err(why) => _ = unreadable.insert(key.into(), why),
             };
             for object in known {
-                // As it would be read from the store now.
+                // Decode it as if it were read from the store now.
                 let value = object.raw.clone().unwrap_or_else(|| codec::value(&object.value()));
                 let read = slot.codec.read(&object.key, &value, object.revision, object.cause.clone());
                 take(&object.key, read.map_err(|error| error.to_string()));
@@ -324,7 +325,7 @@ impl Actor {
             .map(str::to_owned)
     }
 
-    /// The resource of a stored value, and the value read, or why it can't be.
+    /// Returns a stored value's resource, and the decoded value or the decoding error.
     fn read<'a>(&self, kv: &'a KeyValue) -> Option<(&'a str, Result<Stored, String>)> {
         let key = key_of(kv)?;
         let (name, resource) =
@@ -355,7 +356,7 @@ impl Actor {
     }
 }
 
-/// One codec for each place in the store: of the kind in the version that is stored.
+/// Returns one codec per storage prefix, for the kind's storage version.
 fn codecs(kinds: &Registry) -> impl Iterator<Item = Codec> {
     let mut chosen: HashMap<String, Arc<trireme_kinds::Kind>> = HashMap::new();
     for kind in kinds.iter().filter(|kind| !kind.storage.is_empty()) {
@@ -372,7 +373,7 @@ fn read_cause(kv: &KeyValue) -> Option<Arc<Cause>> {
     (!cause.is_empty()).then(|| Arc::new(cause))
 }
 
-/// The span of handing a revision on, a child of what wrote it. None where nothing is recorded.
+/// Returns the span for dispatching a revision, a child of the write's span, or `None` if the trace is not recorded.
 fn dispatch_span(cause: Option<&Cause>, revision: i64) -> Option<tracing::Span> {
     let parent = cause?.cause.filter(|cause| cause.sampled())?;
     let span = trireme_telemetry::span("watch.dispatch").kind(Kind::Consumer).parent(Parent::Remote(parent));

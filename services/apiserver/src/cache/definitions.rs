@@ -17,26 +17,26 @@ use super::{Slot, Slots};
 use crate::contract::Stored;
 use crate::storage::codec::Codec;
 
-/// The part of the key that all definitions have.
+/// The key prefix of CRDs.
 pub(super) const RESOURCE: &str = "apiextensions.k8s.io/customresourcedefinitions";
 
-/// A resource that is new or changed, with its slot, or one that is gone.
+/// A new or changed resource with its slot, or a removed one.
 type Change = (String, Option<Arc<Slot>>);
 
-/// The cache's part that knows definitions.
+/// The part of the cache that tracks CRDs.
 pub(super) struct Definitions {
     builtin: Arc<Registry>,
-    /// What each defines.
+    /// The kinds that each CRD defines.
     defined: HashMap<Box<str>, Known>,
-    /// The slots, as they are to be published.
+    /// The slots to publish next.
     next: Slots,
     slots: Arc<ArcSwap<Slots>>,
     kinds: Arc<ArcSwap<Registry>>,
-    /// Values of kinds that nobody has defined.
+    /// Values of kinds that have no CRD.
     pub(super) strays: BTreeMap<Box<str>, KeyValue>,
 }
 
-/// A definition that was looked at.
+/// A CRD that has been processed.
 struct Known {
     revision: i64,
     state: State,
@@ -44,7 +44,7 @@ struct Known {
     defined: Option<Defined>,
 }
 
-/// What of a definition decides how its objects are read.
+/// The parts of a CRD that determine how its objects are decoded.
 #[derive(Debug, PartialEq, Eq)]
 struct State {
     uid: Box<str>,
@@ -81,7 +81,7 @@ impl Definitions {
         }
     }
 
-    /// Serves these built-in kinds no more. Their objects stay where they are.
+    /// Stops serving these built-in kinds. Their objects are retained.
     pub(super) fn hide(&mut self, kinds: &[Arc<Kind>]) {
         let mut served = Registry::clone(&self.builtin);
         for kind in kinds {
@@ -99,7 +99,7 @@ impl Definitions {
         self.kinds.clone()
     }
 
-    /// Takes the definitions as they are now. None: the same kinds are served as before.
+    /// Applies the current set of CRDs. Returns `None` if the served kinds are unchanged.
     pub(super) fn update<'a>(&mut self, definitions: impl Iterator<Item = &'a Arc<Stored>>) -> Option<Vec<Change>> {
         let mut kinds_differ = false;
         let (mut changes, mut before) = (Vec::new(), std::mem::take(&mut self.defined));
@@ -112,7 +112,7 @@ impl Definitions {
             let (revision, state) = (stored.revision, State::of(&definition));
             let terminating = meta::is_deleting(&definition);
             if let Some(mut known) = take_if(&mut before, &stored.key, |known| known.state == state) {
-                // The slot stays, so that watchers see the objects go.
+                // Keep the slot, so that watchers see the objects being deleted.
                 if known.terminating != terminating {
                     known.defined = custom::define(&definition);
                     kinds_differ = true;
@@ -128,7 +128,7 @@ impl Definitions {
             }
             self.defined.insert(stored.key.clone(), Known { revision, state, terminating, defined });
         }
-        // What is left is gone, or defines something else now.
+        // The remaining CRDs were deleted or now define something else.
         for defined in before.into_values().filter_map(|known| known.defined) {
             let name = &defined.stored.storage;
             if !changes.iter().any(|(changed, _)| changed == name) {
@@ -139,7 +139,7 @@ impl Definitions {
         (kinds_differ || !changes.is_empty()).then_some(changes)
     }
 
-    /// The values below a prefix that waited for their definition.
+    /// Takes the values under a prefix that were waiting for their CRD.
     pub(super) fn take(&mut self, prefix: &str) -> Vec<KeyValue> {
         let from = self.strays.range(Box::from(prefix)..);
         let below: Vec<Box<str>> =
@@ -147,7 +147,7 @@ impl Definitions {
         below.iter().filter_map(|key| self.strays.remove(key)).collect()
     }
 
-    /// Publishes the slots, then the kinds, so that each kind that is seen has its slot.
+    /// Publishes the slots before the kinds, so that every visible kind has a slot.
     pub(super) fn publish(&self) {
         let mut kinds = Registry::clone(&self.builtin);
         let defined = self.defined.values().filter_map(|known| known.defined.as_ref());
@@ -159,7 +159,7 @@ impl Definitions {
     }
 }
 
-/// Takes a definition out if it is as it should be.
+/// Removes and returns a CRD if it satisfies the predicate.
 fn take_if(known: &mut HashMap<Box<str>, Known>, key: &str, is: impl FnOnce(&Known) -> bool) -> Option<Known> {
     if known.get(key).is_some_and(is) { known.remove(key) } else { None }
 }

@@ -44,90 +44,90 @@ use crate::contract::Stored;
 use crate::error::Error;
 use crate::storage::codec::{self, Codec};
 
-/// The field by which kubelets select what is theirs.
+/// The field by which kubelets select their Pods.
 const NODE: &str = "spec.nodeName";
-/// How many events may wait for a watcher.
+/// The capacity of a watcher's event queue.
 const WATCHER_QUEUE: usize = 1024;
 
 /// One change of one object.
 #[derive(Debug)]
 pub(crate) struct Event {
-    /// At which revision.
+    /// The revision of the change.
     pub(crate) revision: i64,
-    /// The new version; of a deletion the last version, at the deletion's revision and with its cause.
+    /// The new version. For a deletion, the last version with the deletion's revision and cause.
     pub(crate) object: Arc<Stored>,
-    /// The version before.
+    /// The previous version.
     pub(crate) previous: Option<Arc<Stored>>,
     /// Whether it is a deletion.
     pub(crate) deleted: bool,
-    /// The version before at this revision, as long as somebody has it.
+    /// The previous version with this event's revision, cached while it is referenced.
     left: Mutex<Weak<Stored>>,
 }
 
-/// The objects of one resource at one time.
+/// The objects of one resource at a point in time.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
     /// The objects.
     pub(crate) items: Ordered,
-    /// The same by [`NODE`], if they can be selected by it.
+    /// The objects ordered by [`NODE`], if that field is selectable.
     by_node: Option<Ordered>,
-    /// The revision of the last event that is in it.
+    /// The revision of the last event included.
     pub(crate) revision: i64,
-    /// Differs from that of every other snapshot of the resource, also where a value could be opened that could not before.
+    /// Unique among the resource's snapshots. It also changes when a previously unreadable value is decrypted.
     pub(crate) edition: u64,
-    /// What is stored and can't be read: keys, and why.
+    /// The keys of unreadable values, with the errors.
     pub(crate) unreadable: Arc<Unreadable>,
 }
 
-/// Keys whose values can't be read, and why.
+/// The keys of unreadable values, with the errors.
 pub(crate) type Unreadable = BTreeMap<Box<str>, String>;
 
-/// How far the cache is.
+/// The cache's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Head {
-    /// Everything up to this revision is in it.
+    /// The cache contains everything up to this revision.
     pub(crate) revision: i64,
-    /// Whether it has caught up with the store once, so that it may serve.
+    /// Whether the initial sync with the store is complete, so that the cache may serve requests.
     pub(crate) synced: bool,
 }
 
-/// What a watcher is handed.
+/// A message to a watcher.
 #[derive(Debug, Clone)]
 pub(crate) enum Dispatch {
-    /// An event of its selection.
+    /// An event that matches its selection.
     Event(Change, Arc<Event>),
-    /// The history has a hole: the watcher has to list again.
+    /// The history has a gap, so the watcher must relist.
     Expired,
 }
 
-/// Where a watch begins.
+/// Where a watch starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Begin {
-    /// Behind this revision.
+    /// After this revision.
     After(i64),
-    /// Now: with a snapshot, and what comes after it.
+    /// With a current snapshot, followed by later events.
     Now,
 }
 
 /// A running watch.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    /// The objects at the begin, if it was asked to begin now.
+    /// The initial objects, if the watch starts from the current state.
     pub(crate) snapshot: Option<Snapshot>,
-    /// The revision the snapshot and the backlog reach.
+    /// The revision that the snapshot and the backlog cover.
     pub(crate) revision: i64,
-    /// What happened between the begin and now.
+    /// The events between the start revision and now.
     pub(crate) backlog: VecDeque<(Change, Arc<Event>)>,
-    /// What happens from now on. Ends when the watcher was too slow.
+    /// Future events. The channel closes if the watcher is too slow.
     pub(crate) events: mpsc::Receiver<Dispatch>,
 }
 
-/// The history does not reach back that far.
+/// The requested revision is older than the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TooOld {
-    /// What was asked for.
+    /// The requested revision.
     pub(crate) asked: i64,
-    /// How far back it reaches.
+    /// The oldest revision available.
     pub(crate) oldest: i64,
 }
 
@@ -145,7 +145,7 @@ pub(crate) struct Subscribe {
     reply: oneshot::Sender<Result<Subscription, TooOld>>,
 }
 
-/// The cache's address: reads published snapshots, asks the actor for watches.
+/// A handle to the cache. It reads published snapshots and requests watches from the actor.
 #[derive(Clone)]
 pub(crate) struct Cache {
     slots: Arc<ArcSwap<Slots>>,
@@ -159,13 +159,13 @@ pub(crate) struct Cache {
 // === impl Event ===
 
 impl Event {
-    /// A change at a revision, to `object` from `previous`.
+    /// Creates the event for a change from `previous` to `object` at a revision.
     pub(crate) fn new(revision: i64, object: Arc<Stored>, previous: Option<Arc<Stored>>, deleted: bool) -> Self {
         Self { revision, object, previous, deleted, left: Mutex::default() }
     }
 
-    /// The object as those are told of it to whom the event is this change: where it left a selection, its last version in that, at
-    /// the event's revision. That is made once for all of them.
+    /// Returns the object to send to watchers that see the event as `change`. If the object left their selection, this
+    /// is its last matching version with the event's revision, built once for all of them.
     pub(crate) fn told(&self, change: Change) -> Arc<Stored> {
         let Some(previous) = self.previous.as_ref().filter(|_| change == Change::Deleted && !self.deleted) else {
             return self.object.clone();
@@ -193,7 +193,7 @@ impl Snapshot {
         one.into_iter().chain(many.into_iter().flatten()).filter(move |object| selection.holds(object))
     }
 
-    /// Refuses a read that would have to show what can't be read.
+    /// Fails a read whose result would include an unreadable object.
     pub(crate) fn check(&self, selection: &Selection) -> Result<(), Error> {
         let found = match &selection.key {
             Some(key) => self.unreadable.get_key_value(key.as_str()),
@@ -206,30 +206,31 @@ impl Snapshot {
 // === impl Cache ===
 
 impl Cache {
-    /// The kinds that are served now: the built-in ones, and those that definitions define.
+    /// The kinds currently served: built-in kinds and those defined by CRDs.
     pub(crate) fn kinds(&self) -> Arc<Registry> {
         self.kinds.load_full()
     }
 
-    /// How far the cache is now.
+    /// Returns the cache's current progress.
     pub(crate) fn head(&self) -> Head {
         *self.head.borrow()
     }
 
-    /// Waits until everything up to `revision` is in the snapshots; false if it is not by the deadline.
+    /// Waits until the snapshots include everything up to `revision`. Returns false if the deadline passes first.
     pub(crate) async fn reached(&self, revision: i64, deadline: Instant) -> bool {
         let mut head = self.head.clone();
         let reached = head.wait_for(|head| head.synced && head.revision >= revision);
         matches!(timeout_at(deadline, reached).await, Ok(Ok(_)))
     }
 
-    /// Follows the revision reached.
+    /// Subscribes to the cache's progress.
     pub(crate) fn heads(&self) -> watch::Receiver<Head> {
         self.head.clone()
     }
 
-    /// The newest snapshot of a resource (its part of the key), and a revision it stands for: at least that of the
-    /// cache's head before, and every event of the resource up to it is in the snapshot.
+    /// Returns the latest snapshot of a resource (named by its part of the key) and a revision at which it is valid.
+    /// That revision is at least the cache's head before the call, and the snapshot includes all of the resource's
+    /// events up to it.
     pub(crate) fn snapshot(&self, resource: &str) -> Option<(Arc<Snapshot>, i64)> {
         let head = self.head().revision;
         let snapshot = self.slots.load().get(resource)?.snapshot.load_full();
@@ -247,12 +248,12 @@ impl Cache {
         self.slices.of(namespace, service)
     }
 
-    /// Whether there is an object that can't be read.
+    /// Whether the object exists but is unreadable.
     pub(crate) fn is_unreadable(&self, resource: &str, key: &str) -> bool {
         self.slots.load().get(resource).is_some_and(|slot| slot.snapshot.load().unreadable.contains_key(key))
     }
 
-    /// How the objects of a resource are read.
+    /// Returns the codec for a resource's objects.
     pub(crate) fn codec(&self, resource: &str) -> Option<Codec> {
         self.slots.load().get(resource).map(|slot| slot.codec.clone())
     }
@@ -262,8 +263,8 @@ impl Cache {
         self.slots.load().get(resource).map_or(0, |slot| slot.snapshot.load().edition)
     }
 
-    /// Announces an object that is about to be written: the value as it is sent, and the object but for its revision and
-    /// its cause. Without it the object is read when its event comes, and so are large ones.
+    /// Announces an object that is about to be written: the value sent to the store, and the object without its
+    /// revision and cause. Unannounced and large objects are decoded when their event arrives.
     pub(crate) fn foresee(&self, value: Bytes, object: Arc<Stored>) {
         if value.len() <= LARGEST {
             let _ = self.written.try_send(Written { value, object });
@@ -301,12 +302,12 @@ mod tests {
         assert!(Arc::ptr_eq(&left, &event.told(Change::Deleted)) && !Arc::ptr_eq(&left, &before));
         assert_eq!((left.revision, before.revision), (2, 1));
         assert!(Arc::ptr_eq(&now, &event.told(Change::Modified)));
-        // Of a deletion it is the last version itself.
+        // For a deletion, the event's object is already the last version.
         let event = Event::new(2, now.clone(), Some(before), true);
         assert!(Arc::ptr_eq(&now, &event.told(Change::Deleted)));
     }
 
-    /// Whatever happens to them, without a look at those of others.
+    /// The index follows every change, and a lookup does not scan the Pods of other nodes.
     #[test]
     fn pods_are_found_by_their_node() {
         let codec = Codec::new(Registry::builtin().by_resource("", "v1", "pods").unwrap());

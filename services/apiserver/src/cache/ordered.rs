@@ -11,7 +11,7 @@ use crate::contract::Stored;
 const FULL: usize = 256;
 
 type Chunk = Arc<Vec<Arc<Stored>>>;
-/// Where an object is: the value of the field, which is empty without one, and its key.
+/// An object's sort position: the field's value (empty if there is none) and its key.
 type SortKey<'a> = (&'a str, &'a str);
 
 /// Objects by key.
@@ -26,7 +26,7 @@ pub(crate) struct Ordered {
 // === impl Ordered ===
 
 impl Ordered {
-    /// From objects that are sorted by key.
+    /// Builds the collection from objects sorted by key.
     pub(crate) fn from_sorted(items: Vec<Arc<Stored>>) -> Self {
         let len = items.len();
         let bytes = items.iter().map(|item| item.body.len()).sum();
@@ -34,19 +34,19 @@ impl Ordered {
         Self { field: None, chunks: Arc::new(chunks), len, bytes }
     }
 
-    /// The same by the value of a field.
+    /// Builds a collection ordered by the value of a field.
     pub(crate) fn by(field: &'static str, items: &[Arc<Stored>]) -> Self {
         let mut items = items.to_vec();
         items.sort_by(|a, b| a.field(field).cmp(b.field(field)));
         Self { field: Some(field), ..Self::from_sorted(items) }
     }
 
-    /// How many objects.
+    /// The number of objects.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// How large they are together.
+    /// The total size of the objects.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -58,7 +58,7 @@ impl Ordered {
         chunk.get(at)
     }
 
-    /// Puts an object in; answers the one that was there.
+    /// Inserts an object, and returns the one it replaced.
     pub(crate) fn insert(&mut self, item: Arc<Stored>) -> Option<Arc<Stored>> {
         self.bytes += item.body.len();
         let field = self.field;
@@ -88,12 +88,12 @@ impl Ordered {
         }
     }
 
-    /// Takes an object out.
+    /// Removes an object.
     pub(crate) fn remove(&mut self, key: &str) -> Option<Arc<Stored>> {
         self.take(("", key))
     }
 
-    /// One has changed, come or gone: so it is kept up with another one.
+    /// Applies an update, insertion or removal, to keep this collection in sync with another.
     pub(crate) fn change(&mut self, before: Option<&Arc<Stored>>, now: Option<&Arc<Stored>>) {
         let field = self.field;
         if let Some(before) = before.map(|before| place(field, before))
@@ -121,12 +121,13 @@ impl Ordered {
         Some(removed)
     }
 
-    /// The objects whose key begins with `prefix`, in order, from behind the key `after` on (empty: from the first).
+    /// Returns the objects whose key starts with `prefix`, in order, starting after the key `after` (from the first if
+    /// it is empty).
     pub(crate) fn range<'a>(&'a self, prefix: &'a str, after: &str) -> impl Iterator<Item = &'a Arc<Stored>> + use<'a> {
         self.under("", prefix, after)
     }
 
-    /// Those of them whose field has this value.
+    /// Returns the objects in such a range whose field has this value.
     pub(crate) fn under<'a>(
         &'a self,
         value: &'a str,
@@ -150,7 +151,7 @@ impl Ordered {
         })
     }
 
-    /// The chunk that holds a place, or would; None when there are no chunks.
+    /// Returns the chunk that holds or would hold a sort key, or `None` if there are no chunks.
     fn chunk_of(&self, sought: SortKey<'_>) -> Option<usize> {
         if self.chunks.is_empty() {
             return None;

@@ -13,22 +13,24 @@ use crate::contract::Stored;
 use crate::storage::codec;
 use crate::storage::follow::key_of;
 
-/// How many may wait until the actor hears of them.
+/// The capacity of the announcement queue to the actor.
 const QUEUE: usize = 256;
-/// How many are kept whose event has not come: those that were waiting, and those that were on their way before them.
+/// The maximum number of writes held while awaiting their event: those that were queued, and those already in flight
+/// before them.
 const MOST: usize = 2 * QUEUE;
-/// Larger values are not kept: what comes to nothing lies here for a while, and whoever writes in vain must not fill the memory.
+/// Larger values are not held. Writes that never commit stay here for a while, and must not let a client exhaust
+/// memory.
 pub(super) const LARGEST: usize = 64 << 10;
 
-/// An object on its way to the store.
+/// An object being written to the store.
 pub(super) struct Written {
-    /// The value as it is sent.
+    /// The value sent to the store.
     pub(super) value: Bytes,
-    /// The object, but for its revision and its cause.
+    /// The object without its revision and cause.
     pub(super) object: Arc<Stored>,
 }
 
-/// What the cache's actor knows of them.
+/// The pending writes known to the cache's actor.
 pub(super) struct PendingWrites {
     announced: mpsc::Receiver<Written>,
     by_key: HashMap<Box<str>, Written>,
@@ -42,7 +44,7 @@ impl PendingWrites {
         (sender, Self { announced, by_key: HashMap::new() })
     }
 
-    /// Hears what was announced. Each is announced before it is sent, and so before its event.
+    /// Receives the queued announcements. A write is announced before it is sent, and therefore before its event.
     pub(super) fn listen(&mut self) {
         while let Ok(written) = self.announced.try_recv() {
             if self.by_key.len() >= MOST {
@@ -52,7 +54,7 @@ impl PendingWrites {
         }
     }
 
-    /// The object of an event, if it was written here.
+    /// Takes the object for an event, if this server wrote it.
     pub(super) fn take(&mut self, kv: &KeyValue, cause: Option<Arc<Cause>>) -> Option<Stored> {
         let key = key_of(kv)?;
         let written = self.by_key.get(key).filter(|written| written.value == kv.value)?;
@@ -61,7 +63,7 @@ impl PendingWrites {
         Some(object)
     }
 
-    /// Forgets those whose event did not come: somebody else was faster.
+    /// Drops the writes whose event never arrived because another writer won.
     pub(super) fn forget(&mut self) {
         self.listen();
         self.by_key.clear();
@@ -90,8 +92,8 @@ mod tests {
         Written { value: value.clone(), object: Arc::new(codec().write(KEY, &object, None).1.unwrap()) }
     }
 
-    /// What the cache has after each of these events, if the object was announced as `value`. The values say nothing, so that an
-    /// object can only be there if it was not read from them.
+    /// Returns the cached object after each event, given that it was announced as `value`. The values cannot be
+    /// decoded, so an object is present only if it came from the announcement.
     async fn after(value: &Bytes, events: &[&Bytes]) -> Vec<Option<Arc<Stored>>> {
         let (feed, fed) = mpsc::channel(1);
         let (cache, actor) = Actor::new(Registry::builtin(), [], "/registry", Encryption::default(), fed);

@@ -8,12 +8,12 @@ use super::Cache;
 use crate::contract::{Reader, Stored};
 use crate::storage::keys;
 
-/// Reads from the cache as it is.
+/// Reads the cache's current state.
 #[derive(Clone)]
 pub(crate) struct CacheReader {
     /// The cache.
     pub(crate) cache: Cache,
-    /// What all keys begin with.
+    /// The prefix of all keys.
     pub(crate) root: Arc<str>,
 }
 

@@ -12,9 +12,9 @@ use super::{Begin, Event, NODE, Ordered, Selection, Slot, Snapshot, Subscription
 use crate::contract::Stored;
 use crate::storage::codec;
 
-/// How many events a resource's history has at most.
+/// The maximum number of events in a resource's history.
 const HISTORY: usize = 4096;
-/// How many bytes of objects it keeps alive at most.
+/// The maximum total size of the objects that the history retains.
 const HISTORY_BYTES: usize = 16 << 20;
 
 /// One resource.
@@ -27,11 +27,11 @@ pub(super) struct Resource {
     edition: u64,
     history: VecDeque<Arc<Event>>,
     history_bytes: usize,
-    /// A watch may begin behind this revision or a later one.
+    /// The oldest revision after which a watch may start.
     floor: i64,
     watchers: Watchers,
     changed: bool,
-    /// Where the objects are found by their Service, if they are EndpointSlices.
+    /// The index by Service, if the objects are EndpointSlices.
     slices: Option<Arc<Slices>>,
 }
 
@@ -56,12 +56,12 @@ impl Resource {
         }
     }
 
-    /// Keeps this index of the objects, from the next reset on.
+    /// Maintains this index of the objects, starting with the next reset.
     pub(super) fn index(&mut self, slices: Arc<Slices>) {
         self.slices = Some(slices);
     }
 
-    /// Starts over with these objects, sorted by key. Watchers have to list again.
+    /// Replaces the contents with these objects, sorted by key. Watchers must relist.
     pub(super) fn reset(&mut self, items: Vec<Arc<Stored>>, unreadable: Unreadable, revision: i64) {
         if let Some(slices) = &self.slices {
             slices.reset(&items);
@@ -74,15 +74,15 @@ impl Resource {
         self.begin_anew(revision);
     }
 
-    /// A new version of an object that can't be read: the one before it is no longer served. Watchers have to list again,
-    /// and hear then that they can't: an object that is there must not look deleted.
+    /// Records an unreadable new version of an object, and stops serving the previous one. Watchers must relist, and
+    /// that list fails: an existing object must not look deleted.
     pub(super) fn lose(&mut self, key: &str, why: String, revision: i64) {
         self.remove(key);
         Arc::make_mut(&mut self.unreadable).insert(key.into(), why);
         self.begin_anew(revision);
     }
 
-    /// An object that could not be read before. Watchers have to list again: it is not new.
+    /// Adds a previously unreadable object. Watchers must relist, because the object is not new.
     pub(super) fn find(&mut self, object: Stored, revision: i64) {
         self.can_be_read(&object.key);
         self.insert(Arc::new(object));
@@ -105,7 +105,7 @@ impl Resource {
         }
     }
 
-    /// A new version of an object.
+    /// Adds a new version of an object.
     pub(super) fn put(&mut self, object: Stored) -> Reach {
         self.can_be_read(&object.key);
         let object = Arc::new(object);
@@ -113,7 +113,7 @@ impl Resource {
         self.record(Event::new(object.revision, object, previous, false))
     }
 
-    /// An object is gone. Nothing happens if it was not there.
+    /// Removes an object. Does nothing if it is absent.
     pub(super) fn delete(&mut self, key: &str, revision: i64, cause: Option<Arc<Cause>>) -> Reach {
         self.can_be_read(key);
         let Some(previous) = self.remove(key) else { return Reach::default() };
@@ -183,7 +183,7 @@ impl Resource {
         Ok(Subscription { snapshot, revision: after, backlog, events })
     }
 
-    /// Forgets watchers that went away.
+    /// Removes closed watchers.
     pub(super) fn sweep(&mut self) {
         self.watchers.sweep();
     }
@@ -193,7 +193,7 @@ impl Resource {
         Self { watchers: Watchers::default(), ..self }
     }
 
-    /// Whether the store has nothing of it.
+    /// Whether the store has no objects of this resource.
     pub(super) fn is_empty(&self) -> bool {
         self.objects().next().is_none() && self.unreadable.is_empty()
     }
@@ -203,17 +203,17 @@ impl Resource {
         self.items.range("", "")
     }
 
-    /// What can't be read.
+    /// The unreadable values.
     pub(super) fn unreadable(&self) -> &Unreadable {
         &self.unreadable
     }
 
-    /// How many watch.
+    /// The number of watchers.
     pub(super) fn watchers(&self) -> usize {
         self.watchers.len()
     }
 
-    /// Publishes what changed, as the next of all `editions`.
+    /// Publishes any changes as a snapshot, numbered from the shared `editions` counter.
     pub(super) fn publish(&mut self, editions: &mut u64) {
         if std::mem::take(&mut self.changed) {
             *editions += 1;
@@ -298,7 +298,7 @@ mod tests {
         let mut subscription = watch(&mut resource, 10).unwrap();
         resource.lose(x, "no key".to_owned(), 11);
         resource.publish(&mut 0);
-        // No deletion is told: the watch ends, and resumes nowhere before the loss.
+        // No deletion is reported. The watch ends, and cannot resume from before the loss.
         assert!(matches!(subscription.events.try_recv(), Ok(Dispatch::Expired)));
         assert!(watch(&mut resource, 10).is_err());
         let served = resource.slot.snapshot.load_full();
@@ -307,7 +307,7 @@ mod tests {
             |key: Option<&str>| Selection { key: key.map(str::to_owned), ..Selection::all("/registry/configmaps/") };
         assert!(served.check(&of(None)).is_err() && served.check(&of(Some(x))).is_err());
         assert!(served.check(&of(Some(y))).is_ok());
-        // A version that can be read, or a deletion, mends it.
+        // A readable version or a deletion clears the error.
         resource.put(stored(x, 12));
         resource.publish(&mut 0);
         assert!(resource.slot.snapshot.load().check(&of(None)).is_ok());
@@ -317,7 +317,7 @@ mod tests {
         assert!(resource.slot.snapshot.load().check(&of(None)).is_ok());
     }
 
-    /// Nothing was written since, and yet there is more to see: what is derived from it has to be made anew.
+    /// More objects become visible without a write, so derived data must be rebuilt.
     #[test]
     fn what_is_opened_late_is_another_edition() {
         let x = "/registry/configmaps/a/x";

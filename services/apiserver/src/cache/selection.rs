@@ -13,44 +13,44 @@ use crate::contract::Stored;
 /// A selection of one kind's objects.
 #[derive(Debug, Clone)]
 pub(crate) struct Selection {
-    /// What its keys begin with.
+    /// The key prefix.
     pub(crate) prefix: String,
-    /// The key of the only object it can hold.
+    /// The key of the only object that can match.
     pub(crate) key: Option<String>,
-    /// Which labels.
+    /// The label selector.
     pub(crate) labels: labels::Selector,
-    /// Which fields.
+    /// The field selector.
     pub(crate) fields: fields::Selector,
-    /// Which shards; none is all.
+    /// The shard selector; `None` selects all shards.
     pub(crate) shards: Option<Shards>,
-    /// The kind as it is asked for, when its selectable fields are not those of the kind as it is stored.
+    /// The kind in the requested version, if its selectable fields differ from the storage version's.
     pub(crate) converted: Option<Arc<Kind>>,
 }
 
 /// The objects of one resource whose hashes are in some ranges.
 #[derive(Debug, Clone)]
 pub(crate) struct Shards {
-    /// The resource: it says what of an object is hashed.
+    /// The resource, which determines what part of an object is hashed.
     pub(crate) resource: GroupResource,
     /// The ranges.
     pub(crate) selector: shard::Selector,
 }
 
-/// What an event is to a selection.
+/// How an event affects a selection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// It is there now and was not before.
+    /// The object matches now and did not before.
     Added,
-    /// It was there and still is.
+    /// The object matched before and still does.
     Modified,
-    /// It is no longer there.
+    /// The object no longer matches.
     Deleted,
 }
 
 // === impl Selection ===
 
 impl Selection {
-    /// Every object below a prefix.
+    /// Selects every object under a prefix.
     pub(crate) fn all(prefix: impl Into<String>) -> Self {
         Self {
             prefix: prefix.into(),
@@ -62,22 +62,22 @@ impl Selection {
         }
     }
 
-    /// Whether it holds every object below its prefix.
+    /// Whether it selects every object under its prefix.
     pub(crate) fn is_plain(&self) -> bool {
         self.key.is_none() && self.labels.is_empty() && self.fields.is_empty() && self.shards.is_none()
     }
 
-    /// The value that it wants of a field, of the objects as they are stored.
+    /// Returns the value that it requires of a field of the stored objects.
     pub(super) fn requires(&self, field: &str) -> Option<&str> {
         if self.converted.is_some() { None } else { self.fields.requires_exact(field) }
     }
 
-    /// Whether an object belongs to it.
+    /// Whether an object matches.
     pub(crate) fn holds(&self, object: &Stored) -> bool {
         self.covers(object) && self.matches(object)
     }
 
-    /// Whether its labels and fields are those of an object. They can change, unlike what [`Self::covers`] looks at.
+    /// Whether an object's labels and fields match. They can change, unlike what [`Self::covers`] checks.
     fn matches(&self, object: &Stored) -> bool {
         if !self.labels.is_empty() && !self.labels.matches(object) {
             return false;
@@ -95,7 +95,7 @@ impl Selection {
         }
     }
 
-    /// Whether an object can belong to it, by its key and its shard.
+    /// Whether an object's key and shard match.
     fn covers(&self, object: &Stored) -> bool {
         let keyed = match &self.key {
             Some(only) => *object.key == **only,
@@ -104,7 +104,7 @@ impl Selection {
         keyed && self.shards.as_ref().is_none_or(|shards| shards.hold(object))
     }
 
-    /// What an event is to this selection; None if nothing.
+    /// Returns how an event affects this selection, or `None` if it does not.
     pub(crate) fn change(&self, event: &Event) -> Option<Change> {
         if !self.covers(&event.object) {
             return None;

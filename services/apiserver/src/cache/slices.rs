@@ -10,10 +10,10 @@ use crate::contract::Stored;
 /// The label that names the Service.
 const SERVICE: &str = "kubernetes.io/service-name";
 
-/// By namespace and Service, those of one ordered by key.
+/// EndpointSlices by namespace and Service, each list ordered by key.
 type Known = HashMap<Box<str>, Vec<Arc<Stored>>>;
 
-/// The index. The cache's actor changes it with the objects, revision by revision, and so before it publishes them.
+/// The index. The cache's actor updates it with the objects at each revision, so before they are published.
 #[derive(Debug, Default)]
 pub(super) struct Slices {
     known: RwLock<Known>,
@@ -22,19 +22,19 @@ pub(super) struct Slices {
 // === impl Slices ===
 
 impl Slices {
-    /// Those of a Service.
+    /// Returns a Service's EndpointSlices.
     pub(super) fn of(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
         self.known.read().get(place(namespace, service).as_str()).cloned().unwrap_or_default()
     }
 
-    /// Starts over with these.
+    /// Replaces the contents with these slices.
     pub(super) fn reset(&self, slices: &[Arc<Stored>]) {
         let mut known = Known::new();
         slices.iter().for_each(|slice| add(&mut known, slice));
         *self.known.write() = known;
     }
 
-    /// One has changed, come or gone.
+    /// Applies an update, insertion or removal.
     pub(super) fn change(&self, before: Option<&Arc<Stored>>, now: Option<&Arc<Stored>>) {
         let mut known = self.known.write();
         if let Some(slice) = before {
@@ -81,7 +81,7 @@ mod tests {
     use crate::cache::testing::slot;
     use crate::storage::codec::Codec;
 
-    /// A slice of the namespace `a`.
+    /// A slice in namespace `a`.
     fn slice(name: &str, service: &str, revision: i64) -> Stored {
         let kind = Registry::builtin().by_resource("discovery.k8s.io", "v1", "endpointslices").unwrap();
         let object = json!({"metadata": {"name": name, "namespace": "a", "labels": {SERVICE: service}}});

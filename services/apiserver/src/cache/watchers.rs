@@ -13,30 +13,30 @@ use super::{Dispatch, Event, NODE, Selection};
 use crate::contract::Stored;
 
 const NAME: &str = "metadata.name";
-/// Fields by whose value watchers are found, the one first that leaves fewer.
+/// The fields by whose value watchers are indexed, most selective first.
 const FIELDS: [&str; 2] = [NAME, NODE];
 
 type Index = HashMap<Box<str>, Vec<Watcher>>;
 
-/// A running watch, as the cache's actor has it.
+/// The actor's side of a running watch.
 pub(super) struct Watcher {
     pub(super) selection: Arc<Selection>,
-    /// What is at or before this revision was in its snapshot or backlog.
+    /// Events up to and including this revision were in its snapshot or backlog.
     pub(super) after: i64,
     pub(super) events: mpsc::Sender<Dispatch>,
 }
 
-/// All watchers of a resource, each in one place.
+/// All watchers of a resource, each in exactly one index entry.
 #[derive(Default)]
 pub(super) struct Watchers {
-    /// By the only key that they select, or by what their keys begin with, up to a slash: a namespace, or the resource.
+    /// Indexed by the single key they select, or by their key prefix up to a slash (a namespace or the resource).
     by_key: Index,
-    /// By the value that they want of one of [`FIELDS`].
+    /// Indexed by the value they require of one of [`FIELDS`].
     by_field: [Index; FIELDS.len()],
     len: usize,
 }
 
-/// To how many watchers an event went, and how many were cut off.
+/// How many watchers received an event, and how many were disconnected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Reach {
     pub(super) told: usize,
@@ -63,7 +63,7 @@ impl Watchers {
         self.len += 1;
     }
 
-    /// Hands an event to those whom it concerns: by what the object is, and by what it was.
+    /// Dispatches an event to the watchers that match the object's new or previous version.
     pub(super) fn tell(&mut self, event: &Arc<Event>) -> Reach {
         let mut reach = Reach::default();
         let key = &*event.object.key;
@@ -80,7 +80,7 @@ impl Watchers {
         reach
     }
 
-    /// Tells all that they have to list again, and forgets them.
+    /// Notifies all watchers that they must relist, and removes them.
     pub(super) fn expire(&mut self) {
         let Self { by_key, by_field, .. } = std::mem::take(self);
         for watcher in by_field.into_iter().chain([by_key]).flat_map(Index::into_values).flatten() {
@@ -88,7 +88,7 @@ impl Watchers {
         }
     }
 
-    /// Forgets those that went away.
+    /// Removes closed watchers.
     pub(super) fn sweep(&mut self) {
         let mut left = 0;
         for index in self.by_field.iter_mut().chain([&mut self.by_key]) {
@@ -105,7 +105,7 @@ impl Watchers {
 // === impl Watcher ===
 
 impl Watcher {
-    /// Hands it an event if that is one of its selection. False: it is gone, or it is cut off.
+    /// Sends the event if it matches the selection. Returns false if the watcher has closed or is being disconnected.
     fn tell(&self, event: &Arc<Event>, reach: &mut Reach) -> bool {
         if event.revision <= self.after {
             return true;
@@ -125,7 +125,7 @@ impl Watcher {
     }
 }
 
-/// Tells those in one place. Answers how many of them are no longer there.
+/// Dispatches to the watchers of one index entry. Returns how many of them were removed.
 fn tell(index: &mut Index, place: &str, event: &Arc<Event>, reach: &mut Reach) -> usize {
     let Some(here) = index.get_mut(place) else { return 0 };
     let before = here.len();
@@ -137,7 +137,7 @@ fn tell(index: &mut Index, place: &str, event: &Arc<Event>, reach: &mut Reach) -
     before - left
 }
 
-/// Whether watchers of a key may be found by as much of it: all of it, or up to a slash.
+/// Whether this prefix of a key can be an index entry: the whole key, or a part up to a slash.
 fn is_place(key: &str, end: usize) -> bool {
     end == 0 || end == key.len() || key.as_bytes()[end - 1] == b'/'
 }
@@ -186,13 +186,13 @@ mod tests {
         })
     }
 
-    /// A Pod that is bound leaves those that wait for a node, and comes to its kubelet.
+    /// A bound Pod leaves the watch of unscheduled Pods and enters its kubelet's watch.
     #[test]
     fn a_change_of_node_is_told_on_both_sides_and_nowhere_else() {
         let mut watchers = Watchers::default();
         let mut on = |node: &str| watch(&mut watchers, by_fields("/registry/pods/", &format!("spec.nodeName={node}")));
         let (mut waiting, mut bound, other) = (on(""), on("n1"), on("n2"));
-        // Who went away is forgotten when it is looked at.
+        // A closed watcher is removed when an event next reaches it.
         drop(other);
         let event = |node: &str, previous: Option<Arc<Stored>>, deleted| {
             Arc::new(Event::new(2, pod("x", node, 2), previous, deleted))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use trireme_service::args::parse_duration;
 
-/// What is taken so that a command line of upstream's works, and not looked at.
+/// Upstream flags that are accepted for compatibility and ignored.
 #[derive(Debug, Clone, Args)]
 #[allow(dead_code, reason = "nobody looks at them")]
 pub(crate) struct AcceptedArgs {

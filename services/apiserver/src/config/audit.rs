@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use trireme_service::args::parse_duration;
 
-/// Which requests are recorded, where, and whether they wait for it.
+/// Audit flags: which requests are audited, where events go, and whether requests wait for them.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AuditArgs {
     /// Audit Policy file. By default every request is audited at the Metadata level.
@@ -95,7 +95,7 @@ pub(crate) struct AuditArgs {
     pub(crate) audit_webhook_truncate_max_batch_size: usize,
 }
 
-/// Whether answers wait until their events are recorded.
+/// Whether responses wait until their audit events are recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Mode {
     /// No: events wait, and are lost if there are too many.
@@ -106,38 +106,38 @@ pub(crate) enum Mode {
     BlockingStrict,
 }
 
-/// How events leave by one way.
+/// The settings of one audit backend.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct BackendOptions {
-    /// Whether answers wait.
+    /// Whether responses wait.
     pub(crate) mode: Mode,
-    /// How many events may wait in the mode [`Mode::Batch`].
+    /// The number of events buffered in [`Mode::Batch`].
     pub(crate) buffer: usize,
-    /// How many of them leave at once.
+    /// The maximum batch size.
     pub(crate) batch: usize,
-    /// How long that many may take to come together.
+    /// How long to wait for a batch to fill.
     pub(crate) wait: Duration,
-    /// How many batches leave a second, and how many at once after a pause.
+    /// The rate limit: batches per second, and the burst size.
     pub(crate) throttle: Option<(f64, u32)>,
-    /// A longer event loses its objects.
+    /// The maximum event size. A larger event loses its objects.
     pub(crate) longest: Option<usize>,
 }
 
-/// How much is kept.
+/// The audit log's rotation limits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rotation {
-    /// A file's size in bytes.
+    /// The maximum file size in bytes.
     pub(crate) size: u64,
-    /// How many days full files are kept; 0: for ever.
+    /// Days to retain rotated files; 0 retains them forever.
     pub(crate) days: u32,
-    /// How many full files are kept; 0: all.
+    /// The number of rotated files to retain; 0 retains all.
     pub(crate) files: usize,
 }
 
 // === impl AuditArgs ===
 
 impl AuditArgs {
-    /// What is kept of the log.
+    /// The log's rotation limits.
     #[must_use]
     pub(crate) fn rotation(&self) -> Rotation {
         const MEGABYTE: u64 = 1 << 20;
@@ -145,7 +145,7 @@ impl AuditArgs {
         Rotation { size, days: self.audit_log_maxage, files: self.audit_log_maxbackup }
     }
 
-    /// How events go to the log.
+    /// The log backend's settings.
     pub(crate) fn log(&self) -> Result<BackendOptions, String> {
         let throttle = (self.audit_log_batch_throttle_qps, self.audit_log_batch_throttle_burst);
         let manner = BackendOptions {
@@ -160,7 +160,7 @@ impl AuditArgs {
         check("log", &manner, sizes).map(|()| manner)
     }
 
-    /// How events go to the webhook.
+    /// The webhook backend's settings.
     pub(crate) fn webhook(&self) -> Result<BackendOptions, String> {
         let throttle = (self.audit_webhook_batch_throttle_qps, self.audit_webhook_batch_throttle_burst);
         let manner = BackendOptions {
@@ -176,7 +176,7 @@ impl AuditArgs {
     }
 }
 
-/// Refuses numbers that mean nothing.
+/// Rejects invalid numeric settings.
 fn check(name: &str, manner: &BackendOptions, (event, batch): (usize, usize)) -> Result<(), String> {
     let positive = |what: &str, value: f64| match value > 0.0 {
         true => Ok(()),
@@ -206,7 +206,7 @@ mod tests {
 
     use crate::config::Config;
 
-    /// The words are those of upstream's `AuditOptions.Validate`.
+    /// The messages are those of upstream's `AuditOptions.Validate`.
     #[test]
     fn numbers_have_to_mean_something() {
         let judged = |flag: &str| {

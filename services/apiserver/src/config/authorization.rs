@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use trireme_service::args::parse_duration;
 
-/// Who is asked whether a request is allowed: a file says it, or the flags of old.
+/// Authorization flags: a configuration file, or the legacy flags.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AuthorizationArgs {
     /// Ordered list of authorizers: Node, RBAC, Webhook, AlwaysAllow, AlwaysDeny.

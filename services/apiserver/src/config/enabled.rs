@@ -8,12 +8,12 @@ use trireme_kinds::{Kind, Registry};
 
 use super::features::{self, parse_bool};
 
-/// What priority and fairness is configured by.
+/// The API version that configures priority and fairness.
 const FLOW_CONTROL: &str = "flowcontrol.apiserver.k8s.io/v1";
-/// Whether a version is of a set.
+/// A predicate for whether a version belongs to a set.
 type Holds = fn(&str) -> bool;
 
-/// Names for many versions at once, and whether a version is one of them. The later ones count more.
+/// The named sets of versions, with their predicates. Later sets take precedence.
 const SETS: [(&str, Holds); 4] = [
     ("api/all", |_| true),
     ("api/ga", |version| !is_early(version)),
@@ -36,11 +36,11 @@ pub(crate) struct EnabledArgs {
 // === impl EnabledArgs ===
 
 impl EnabledArgs {
-    /// Refuses what can't be had. `is_fair`: there is priority and fairness.
+    /// Rejects unsupported settings. `is_fair` is whether priority and fairness is enabled.
     pub(super) fn check(&self, is_fair: bool) -> Result<(), String> {
         features::check(&self.feature_gates)?;
         let wanted = self.wanted();
-        // The first that is given decides, as upstream has it.
+        // The first key that is set decides, as in upstream.
         let first = [FLOW_CONTROL, "api/ga", "api/all"].into_iter().find_map(|key| Some((key, *wanted.get(key)?)));
         if let Some((key, "false")) = first.filter(|_| is_fair) {
             return Err(format!("--runtime-config={key}=false conflicts with --enable-priority-and-fairness=true"));
@@ -48,7 +48,7 @@ impl EnabledArgs {
         self.unserved(Registry::builtin()).map(drop)
     }
 
-    /// The built-in kinds that are switched off.
+    /// The built-in kinds that are disabled.
     pub(crate) fn unserved(&self, builtin: &Registry) -> Result<Vec<Arc<Kind>>, String> {
         let wanted = self.wanted();
         if wanted.len() == 1 && wanted.get("api/all") == Some(&"false") {
@@ -108,7 +108,7 @@ impl EnabledArgs {
         Ok(builtin.iter().filter(is_off).cloned().collect())
     }
 
-    /// The last word on each key.
+    /// The last value given for each key.
     fn wanted(&self) -> BTreeMap<String, &str> {
         let pairs = self.runtime_config.iter().filter(|pair| !pair.trim().is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
@@ -117,7 +117,7 @@ impl EnabledArgs {
     }
 }
 
-/// The core group has no name. Whatever is said of it is said of its only version, as upstream has it.
+/// The core group has no name. A setting for it applies to its only version, as in upstream.
 fn without_core(key: &str) -> String {
     let version = key.strip_prefix("api/").unwrap_or(key);
     if version == "v1" || version.starts_with("v1/") { "/v1".to_owned() } else { key.to_owned() }
@@ -147,7 +147,7 @@ mod tests {
         })
     }
 
-    /// After upstream's `TestParseRuntimeConfig`.
+    /// Based on upstream's `TestParseRuntimeConfig`.
     #[test]
     fn what_is_named_more_closely_counts_more() {
         let (sets, jobs, pods) = (("apps", "v1", "daemonsets"), ("batch", "v1", "jobs"), ("", "v1", "pods"));
@@ -162,14 +162,14 @@ mod tests {
             ("api/all=false,api/v1=true", [false, false, false, true]),
             ("api/ga=false,apps/v1", [true, true, false, false]),
             ("v1=false", [true, true, true, false]),
-            // There is nothing to switch off.
+            // These versions are not served, so nothing is disabled.
             ("resource.k8s.io/v1beta1=false,internal.apiserver.k8s.io/v1alpha1=false", [true, true, true, true]),
         ] {
             assert_eq!(served(flag, [sets, deployments, jobs, pods]), is, "{flag}");
         }
     }
 
-    /// In upstream's words.
+    /// The messages are upstream's.
     #[test]
     fn what_there_is_not_is_refused() {
         let fair = "conflicts with --enable-priority-and-fairness=true";

@@ -2,15 +2,15 @@
 
 use trireme_machinery::go::quote;
 
-/// A gate a line: its name and its state.
+/// One gate per line: its name and its state.
 const GATES: &str = include_str!("features.txt");
 
-/// Refuses gates that nobody knows, and values that can't be had.
+/// Rejects unknown gates and unsupported values.
 pub(super) fn check(gates: &[String]) -> Result<(), String> {
     gates.iter().filter(|gate| !gate.trim().is_empty()).try_for_each(|gate| judge(gate))
 }
 
-/// As Go's `strconv.ParseBool`, in its words.
+/// Like Go's `strconv.ParseBool`, with the same error message.
 pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -57,7 +57,7 @@ mod tests {
             "",
             "NodeSwap=true,WatchList=true",
             "kube:WatchList=1, CBORServingAndStorage=false",
-            // The kubelet's, and given to every component alike.
+            // Kubelet gates, which are passed to every component.
             "RotateKubeletServerCertificate=false,GracefulNodeShutdown=false,EventedPLEG=true",
             "AllAlpha=false",
         ] {
@@ -65,7 +65,7 @@ mod tests {
         }
     }
 
-    /// The first five are kube-apiserver's own words.
+    /// The first five messages are kube-apiserver's.
     #[test]
     fn others_are_refused() {
         for (gates, why) in [

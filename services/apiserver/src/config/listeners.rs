@@ -8,7 +8,7 @@ use clap::{ArgAction, Args};
 use regex::Regex;
 use trireme_service::args::parse_duration;
 
-/// How clients are met, whatever they ask for.
+/// Connection and serving flags that apply to all requests.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ListenerArgs {
     /// Minimum TLS version.
@@ -58,14 +58,14 @@ pub(crate) struct ListenerArgs {
     pub(crate) shutdown_send_retry_after: bool,
 }
 
-/// A certificate for some names.
+/// An SNI certificate and the names it is served for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NamedPair {
-    /// The certificate's file.
+    /// The certificate file.
     pub(crate) cert: PathBuf,
-    /// Its key's.
+    /// The key file.
     pub(crate) key: PathBuf,
-    /// The names, the first part maybe a `*`; those in the certificate when empty.
+    /// The names, whose first label may be `*`. If empty, the certificate's own names are used.
     pub(crate) names: Vec<String>,
 }
 
@@ -92,7 +92,7 @@ impl NamedPair {
 fn origin(text: &str) -> Result<Regex, String> {
     let has = |marks: [&str; 2]| marks.into_iter().any(|mark| text.contains(mark));
     let expression = Regex::new(text).map_err(|why| why.to_string())?;
-    // Else a longer name that somebody else owns would do.
+    // Otherwise a longer host name owned by someone else would match.
     match has(["^", "//"]) && has(["$", ":"]) {
         true => Ok(expression),
         false => Err("regular expression does not pin to start/end of host in the origin header".to_owned()),
@@ -137,7 +137,7 @@ mod tests {
         }
     }
 
-    /// What upstream refuses, and two things that can't be had here.
+    /// The values that upstream rejects, and two that are unsupported here.
     #[test]
     fn values_have_to_mean_something() {
         for (flag, why) in [

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trireme_service::args::parse_duration;
 
-/// Issuers of OpenID Connect and a webhook: upstream's flags.
+/// Upstream's flags for OpenID Connect issuers and the token webhook.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct TokenArgs {
     /// AuthenticationConfiguration file, for JWT issuers and anonymous access. It is reloaded when it changes.

@@ -20,37 +20,38 @@ use super::trace::Trace;
 use super::warnings::Warnings;
 use super::{RequestInfo, UserInfo};
 
-/// What a request may take when it does not say (upstream's `--request-timeout`).
+/// The default request timeout (upstream's `--request-timeout`).
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One request's surroundings, from the door to the audit. Its owner is the request; nothing outlives it.
+/// The state of one request, from its arrival to its audit event. The request owns it, and nothing in it outlives the
+/// request.
 #[derive(Debug)]
 pub struct Context {
-    /// What is asked.
+    /// The request's attributes.
     pub(crate) info: RequestInfo,
-    /// Who asks, after authentication and impersonation.
+    /// The user, after authentication and impersonation.
     pub(crate) user: UserInfo,
-    /// Who asks in that user's name, if it is not the user.
+    /// The impersonating user, if any.
     pub(crate) impersonator: Option<Impersonator>,
-    /// The `Audit-Id` of the answer.
+    /// The response's `Audit-Id`.
     pub(crate) audit_id: String,
-    /// The client's name for itself; the first part of it names the field manager that did not name itself.
+    /// The client's user agent. Its first part is the default field manager name.
     pub(crate) user_agent: String,
     /// Where the request came from.
     pub(crate) source: Option<IpAddr>,
-    /// How it is recorded.
+    /// How the request is audited.
     pub(crate) audit: Terms,
     /// Its place in a trace.
     pub(crate) trace: Trace,
-    /// The claim that the write is made under.
+    /// The shard lease that fences the write.
     pub(crate) fence: Option<Fence>,
     /// When it arrived; the time that is written into objects.
     pub(crate) now: jiff::Timestamp,
-    /// When its answer is no longer wanted.
+    /// When the request times out.
     pub(crate) deadline: Instant,
-    /// Whose part of the server it uses; None where that does not matter.
+    /// Its FlowSchema and priority level; `None` if flow control does not apply.
     pub(crate) flow: Option<Arc<FlowIds>>,
-    /// Whether the API server itself asks: authorization and admission of users do not apply.
+    /// Whether the API server itself makes the request, so that authorization and admission do not apply.
     pub(crate) internal: bool,
     written: AtomicI64,
     object: Mutex<ObjectNames>,
@@ -59,29 +60,29 @@ pub struct Context {
     wording: Mutex<Option<String>>,
     warnings: Mutex<Warnings>,
     annotations: Mutex<Vec<(String, String)>>,
-    /// Records the request if it ends without an answer.
+    /// Audits the request if it ends without a response.
     ending: Mutex<Option<Ending>>,
 }
 
 /// The FlowSchema that a request belongs to and its priority level, by their UIDs; empty where there is no such object.
 #[derive(Debug)]
 pub(crate) struct FlowIds {
-    /// The schema's.
+    /// The FlowSchema's UID.
     pub(crate) schema: String,
-    /// The level's.
+    /// The priority level's UID.
     pub(crate) level: String,
 }
 
-/// A caller who acts as somebody else.
+/// A caller that impersonates another user.
 #[derive(Debug, Clone)]
 pub(crate) struct Impersonator {
-    /// Who it is.
+    /// The caller's own identity.
     pub(crate) user: UserInfo,
     /// The verb of the constrained mode that allows it; empty for the legacy one.
     pub(crate) constraint: String,
 }
 
-/// What the object in a request's body says about itself.
+/// The identifying metadata of the object in a request's body.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ObjectNames {
     /// Its namespace.
@@ -124,8 +125,8 @@ impl Context {
         }
     }
 
-    /// The API server's own identity, for its duties and for what a subresource does in its own name.
-    /// `reason` is the user agent, so that audit and field managers name the duty.
+    /// A context with the API server's own identity, for bootstrap controllers and for what a subresource does on its
+    /// own behalf. `reason` becomes the user agent, so that audit events and field managers name the component.
     pub(crate) fn internal(reason: &str) -> Self {
         let mut context = Self::new(RequestInfo::default(), UserInfo::apiserver());
         context.user_agent = reason.to_owned();
@@ -134,7 +135,8 @@ impl Context {
         context
     }
 
-    /// The span of a step of the request, in whose own span this is called; none where nothing is recorded.
+    /// Returns a span for a step of the request, or a disabled span if the trace is not recorded. Call it within the
+    /// request's span.
     pub(crate) fn step(&self, name: &'static str) -> tracing::Span {
         if self.trace.is_recorded() { trireme_telemetry::span(name).start() } else { tracing::Span::none() }
     }
@@ -149,7 +151,7 @@ impl Context {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// Notes which object the request's body has, and the whole of it, as far as that is recorded.
+    /// Records the identity of the object in the request's body, and the whole object if the audit level includes it.
     pub(crate) fn brings(&self, object: &Value) {
         if self.audit.level == Level::None {
             return;
@@ -165,12 +167,12 @@ impl Context {
         };
     }
 
-    /// What the object in the body says about itself; nothing where there is none.
+    /// The identifying metadata of the object in the body; empty if there is none.
     pub(crate) fn brought(&self) -> ObjectNames {
         self.object.lock().clone()
     }
 
-    /// The object in the body, if it is recorded.
+    /// The object in the body, if it is audited.
     pub(crate) fn sent(&self) -> Option<Value> {
         self.sent.lock().clone()
     }
@@ -185,17 +187,17 @@ impl Context {
         self.empties.lock().within(object)
     }
 
-    /// Notes how the data in the request's body is written.
+    /// Records the serialized form of the data in the request's body.
     pub(crate) fn worded(&self, data: String) {
         *self.wording.lock() = Some(data);
     }
 
-    /// How the data in the request's body is written, if its kind minds.
+    /// The serialized form of the data in the request's body, if its kind preserves it.
     pub(crate) fn wording(&self) -> Option<String> {
         self.wording.lock().clone()
     }
 
-    /// Adds a warning to the answer, once.
+    /// Adds a warning to the response, ignoring duplicates.
     pub(crate) fn warn(&self, text: impl Into<String>) {
         self.warnings.lock().add(text.into());
     }
@@ -205,7 +207,7 @@ impl Context {
         self.warnings.lock().texts()
     }
 
-    /// Adds an annotation to the request's audit event; the first of a key stays.
+    /// Adds an annotation to the request's audit event. The first value for a key wins.
     pub(crate) fn annotate(&self, key: &str, value: impl Into<String>) {
         let mut annotations = self.annotations.lock();
         if annotations.iter().all(|(k, _)| k != key) {
@@ -218,12 +220,12 @@ impl Context {
         self.annotations.lock().clone()
     }
 
-    /// Keeps what records the request if it ends without an answer.
+    /// Sets the guard that audits the request if it ends without a response.
     pub(crate) fn ends_with(&self, ending: Option<Ending>) {
         *self.ending.lock() = ending;
     }
 
-    /// The request has its answer, which is recorded by itself.
+    /// Disarms that guard, because the response is audited separately.
     pub(crate) fn forget_ending(&self) {
         let ending = self.ending.lock().take();
         if let Some(ending) = ending {
@@ -231,13 +233,13 @@ impl Context {
         }
     }
 
-    /// Ends the evaluation of expressions at the deadline.
+    /// Returns an interrupt that stops expression evaluation at the deadline.
     pub(crate) fn interrupt(&self) -> Interrupt {
         let deadline = self.deadline;
         Interrupt::when(move || Instant::now() >= deadline)
     }
 
-    /// What is left until the deadline.
+    /// The time remaining until the deadline.
     pub(crate) fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }

@@ -6,17 +6,17 @@ use rustls_pki_types::CertificateDer;
 
 use super::UserInfo;
 
-/// A token that nobody knows, or that is not for who asks.
+/// The error for a token that is unknown or has the wrong audience.
 pub(crate) const INVALID: &str = "invalid bearer token";
 
-/// What a request shows of itself, whichever door it came through.
+/// The credentials of a REST or gRPC request.
 #[derive(Clone, Default)]
 pub struct Credentials {
     /// The peer's certificate chain, leaf first; the TLS layer has checked that it holds the leaf's key.
     pub(crate) certificates: Vec<CertificateDer<'static>>,
     /// The `Authorization` header.
     pub(crate) authorization: Option<String>,
-    /// What a request for a WebSocket offers to speak: the values of `Sec-WebSocket-Protocol`.
+    /// The subprotocols that a WebSocket request offers: the values of `Sec-WebSocket-Protocol`.
     pub(crate) protocols: Vec<String>,
     /// Names and values of the headers a front proxy may have set; may be all headers.
     pub(crate) headers: Vec<(String, String)>,
@@ -25,7 +25,7 @@ pub struct Credentials {
 // === impl Credentials ===
 
 impl fmt::Debug for Credentials {
-    /// What there is, without what is secret in it.
+    /// Shows which credentials are present, without their secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<&str> = self.headers.iter().map(|(name, _)| name.as_str()).collect();
         f.debug_struct("Credentials")
@@ -44,11 +44,11 @@ impl Credentials {
     }
 }
 
-/// A proven identity.
+/// An authenticated identity.
 #[derive(Debug, Clone)]
 pub(crate) struct Authenticated {
-    /// Who it is.
+    /// The user.
     pub(crate) user: UserInfo,
-    /// The audiences of the token that agree with ours; empty without a token.
+    /// The token's audiences that match the accepted ones; empty without a token.
     pub(crate) audiences: Vec<String>,
 }

@@ -7,15 +7,15 @@ use trireme_kinds::Kind;
 
 use super::Reader;
 
-/// Something made of all objects of `N` kinds, and made anew when one of them changed.
+/// A value derived from all objects of `N` kinds, and rebuilt when one of them changes.
 ///
-/// Invariant: it is never older than the cache was at the moment of the question.
+/// Invariant: it is never older than the cache was at the time of the call.
 pub(crate) struct Derived<T, const N: usize> {
     made: ArcSwap<Made<T, N>>,
 }
 
 struct Made<T, const N: usize> {
-    /// Of the kinds, before their objects were read.
+    /// The kinds' editions, taken before their objects were read.
     editions: [u64; N],
     it: T,
 }
@@ -23,14 +23,14 @@ struct Made<T, const N: usize> {
 // === impl Derived ===
 
 impl<T: Clone, const N: usize> Derived<T, N> {
-    /// It as of now. `make` is shown what it was before, to take over what stays.
+    /// Returns the current value. `make` receives the previous value, so that it can reuse unchanged parts.
     pub(crate) fn now(&self, reader: &dyn Reader, kinds: [&Kind; N], make: impl FnOnce(&T) -> T) -> T {
         let editions = kinds.map(|kind| reader.edition(kind));
         let made = self.made.load();
         if made.editions == editions {
             return made.it.clone();
         }
-        // Two askers may both make it; both are right, and the later one stays.
+        // Two callers may both rebuild it. Both results are correct, and the later one is kept.
         let it = make(&made.it);
         self.made.store(Arc::new(Made { editions, it: it.clone() }));
         it

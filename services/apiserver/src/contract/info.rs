@@ -4,17 +4,17 @@ use std::fmt;
 
 use trireme_machinery::gvk::{self, GroupResource};
 
-/// The parts of a request line, in Kubernetes' words.
+/// The attributes of a request line, in Kubernetes' terms.
 ///
 /// For a path outside of `/api` and `/apis` only `verb` (the lower-case method) and `path` are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RequestInfo {
     /// Whether the path names a resource (known or not).
     pub(crate) is_resource: bool,
-    /// The path as it was asked for.
+    /// The requested path.
     pub(crate) path: String,
-    /// `get`, `list`, `watch`, `create`, `update`, `patch`, `delete`, `deletecollection`; of a path without a
-    /// resource the method in lower case; empty for a method that no verb stands for.
+    /// `get`, `list`, `watch`, `create`, `update`, `patch`, `delete` or `deletecollection`. For a non-resource path,
+    /// the lowercase method. Empty for a method that maps to no verb.
     pub(crate) verb: String,
     /// The API group; empty for the core group.
     pub(crate) group: String,
@@ -22,21 +22,21 @@ pub struct RequestInfo {
     pub(crate) version: String,
     /// The resource's plural name.
     pub(crate) resource: String,
-    /// What is asked of the object beside itself, as `status`.
+    /// The subresource, such as `status`.
     pub(crate) subresource: String,
     /// The namespace; empty for cluster-scoped resources and for all namespaces.
     pub(crate) namespace: String,
-    /// The object's name; of a list or watch, the name its field selector pins.
+    /// The object's name. For a list or watch, the name that its field selector requires.
     pub(crate) name: String,
-    /// The path behind the version (and the namespace), split.
+    /// The path segments after the version (and the namespace).
     pub(crate) parts: Vec<String>,
 }
 
 // === impl RequestInfo ===
 
 impl RequestInfo {
-    /// Reads method and path. `watching` says whether the query asks for a watch, `pinned` the name that its field
-    /// selector asks for.
+    /// Parses the method and path. `watching` is whether the query requests a watch, and `pinned` is the name that its
+    /// field selector requires.
     pub(crate) fn parse(method: &str, path: &str, watching: bool, pinned: Option<&str>) -> Self {
         let mut info = Self { path: path.to_owned(), verb: method.to_ascii_lowercase(), ..Self::default() };
         let trimmed = path.trim_matches('/');
@@ -96,7 +96,7 @@ impl RequestInfo {
         info
     }
 
-    /// A request that comes from the gRPC door or from inside, where the parts are known.
+    /// Builds the attributes of a gRPC or internal request, whose parts are already known.
     pub fn resource(verb: &str, group: &str, version: &str, resource: &str) -> Self {
         Self {
             is_resource: true,
@@ -108,12 +108,12 @@ impl RequestInfo {
         }
     }
 
-    /// Whether it is for a Namespace, which counts as lying in itself, and in no other.
+    /// Whether the request is for a Namespace, which counts as being in itself and in no other namespace.
     pub(crate) fn is_own_namespace(&self) -> bool {
         self.group.is_empty() && self.resource == "namespaces" && self.name == self.namespace
     }
 
-    /// The path this request has at the REST door.
+    /// The equivalent REST path.
     pub(crate) fn canonical_path(&self) -> String {
         let mut path = gvk::path(&self.group, &self.version);
         if !self.namespace.is_empty() && !self.is_own_namespace() {
@@ -129,7 +129,7 @@ impl RequestInfo {
         path
     }
 
-    /// The path with its variable parts named, as a span's name has it.
+    /// The route template, as used in span names.
     pub(crate) fn route(&self) -> String {
         if !self.is_resource {
             return self.path.clone();

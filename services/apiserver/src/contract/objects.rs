@@ -9,31 +9,31 @@ use trireme_machinery::status::Status;
 
 use super::{Context, Page, Request, Stored};
 
-/// Reads from the watch cache as it is now. Never waits, never fails: an object that is not there yet is `None`.
+/// Reads the watch cache's current state. It never waits or fails: an object that is not cached yet is `None`.
 pub(crate) trait Reader: Send + Sync {
     /// One object.
     fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Stored>>;
-    /// The objects of a kind, ordered by key; `namespace` narrows.
+    /// The objects of a kind, ordered by key, optionally in one `namespace`.
     fn list(&self, kind: &Kind, namespace: Option<&str>) -> Vec<Arc<Stored>>;
-    /// The EndpointSlices of a Service, ordered by key. They are looked up, not looked for.
+    /// The EndpointSlices of a Service, ordered by key. This is an index lookup, not a scan.
     fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>>;
-    /// Differs whenever there is something else to see of this kind: after an event, and after a value could be opened whose key
-    /// came late. Cheap: what is derived from a kind's objects is rebuilt when this moved.
+    /// A counter that changes whenever the kind's visible objects change: after an event, and after a value is
+    /// decrypted late. It is cheap to read, and derived data is rebuilt when it changes.
     fn edition(&self, kind: &Kind) -> u64;
-    /// Whether the cache has been filled once.
+    /// Whether the cache has completed its initial sync.
     fn synced(&self) -> bool;
-    /// The kinds that are served now.
+    /// The kinds currently served.
     fn kinds(&self) -> Arc<Registry>;
 }
 
-/// Reads and writes in the API server's own name: defaults, validation, strategy and the store's transactions as for
-/// anyone, but neither authorization nor admission.
+/// Reads and writes as the API server itself. Defaults, validation, strategies and store transactions apply as usual,
+/// but authorization and admission do not.
 #[async_trait]
 pub(crate) trait Objects: Send + Sync {
     /// One object, linearizable.
     async fn get(&self, kind: &Arc<Kind>, namespace: &str, name: &str) -> Result<Arc<Stored>, Status>;
 
-    /// One object: from the cache, and from the store where the cache has none, as it may be behind one that was just made.
+    /// Gets an object from the cache, falling back to the store because the cache may not have a newly created one yet.
     async fn find(&self, kind: &Arc<Kind>, namespace: &str, name: &str) -> Result<Arc<Stored>, Status> {
         if let Some(found) = self.reader().get(kind, namespace, name) {
             return Ok(found);
@@ -44,7 +44,7 @@ pub(crate) trait Objects: Send + Sync {
     /// The objects of a kind in a namespace, linearizable, ordered by key.
     async fn list(&self, kind: &Arc<Kind>, namespace: &str) -> Result<Vec<Arc<Stored>>, Status>;
 
-    /// Waits until the cache has all that is in the store now. False: it is late.
+    /// Waits until the cache has everything currently in the store. Returns false if it lags.
     async fn catch_up(&self) -> Result<bool, Status>;
 
     /// Creates an object.
@@ -56,8 +56,8 @@ pub(crate) trait Objects: Send + Sync {
         object: Value,
     ) -> Result<Arc<Stored>, Status>;
 
-    /// Reads, changes and writes until nobody came between. An unchanged object is not written. `subresource` chooses
-    /// the rules of what may change (`status`, …); empty means the object itself.
+    /// Reads, modifies and writes an object, retrying on conflict. An unchanged object is not written. `subresource`
+    /// selects the rules for what may change (`status`, …); empty means the object itself.
     async fn update(
         &self,
         context: &Context,
@@ -68,7 +68,7 @@ pub(crate) trait Objects: Send + Sync {
         change: &mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
     ) -> Result<Arc<Stored>, Status>;
 
-    /// Deletes an object; `options` are DeleteOptions. The answer is what a client would get (the object, or a Status).
+    /// Deletes an object; `options` are DeleteOptions. Returns what a client would get (the object, or a Status).
     async fn delete(
         &self,
         context: &Context,
@@ -82,10 +82,10 @@ pub(crate) trait Objects: Send + Sync {
     fn reader(&self) -> &dyn Reader;
 }
 
-/// A write that belongs into the same transaction as another one.
+/// A write that belongs in the same transaction as another.
 #[derive(Debug, Clone)]
 pub(crate) enum Companion {
-    /// Makes an object that must not be there yet.
+    /// Creates an object that must not exist yet.
     Create {
         /// Its kind.
         kind: Arc<Kind>,
@@ -94,7 +94,7 @@ pub(crate) enum Companion {
         /// The whole object. uid and creationTimestamp are filled in where they are absent.
         object: Value,
     },
-    /// Removes an object, if it is there.
+    /// Deletes an object if it exists.
     Delete {
         /// Its kind.
         kind: Arc<Kind>,
@@ -105,13 +105,13 @@ pub(crate) enum Companion {
     },
 }
 
-/// Writes that go along with those of a kind: a Service and the IPAddresses it holds. Asked after mutation and before
-/// validation; asked again, from the object as it was before, when a companion's place turned out to be taken.
+/// Provides the writes that accompany those of a kind, such as the IPAddresses of a Service. Called after mutation and
+/// before validation, and called again with the original object if a companion turns out to exist already.
 #[async_trait]
 pub(crate) trait Companions: Send + Sync {
-    /// Before `object` is created.
+    /// Called before `object` is created.
     async fn create(&self, context: &Context, object: &mut Value, dry_run: bool) -> Result<Vec<Companion>, Status>;
-    /// Before `old` becomes `new`.
+    /// Called before `old` is updated to `new`.
     async fn update(
         &self,
         context: &Context,
@@ -119,16 +119,16 @@ pub(crate) trait Companions: Send + Sync {
         old: &Value,
         dry_run: bool,
     ) -> Result<Vec<Companion>, Status>;
-    /// When `old` leaves the store.
+    /// Called when `old` is removed from the store.
     fn delete(&self, old: &Value) -> Vec<Companion>;
 }
 
-/// Documents outside of the API's objects: discovery, OpenAPI, the version.
+/// Documents at non-resource paths: discovery, OpenAPI, the version.
 pub(crate) trait Documents: Send + Sync {
-    /// The document of a path; None if it has none there.
+    /// Returns the document at the request's path, if there is one.
     fn handle(&self, request: &Request) -> Option<Page>;
 
-    /// What has to be made before the document can be had, and takes so long that nobody may wait for it in its thread.
+    /// Returns any preparation that the document needs first and that is too slow to run on the caller's thread.
     fn unmade(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {
         let _ = request;
         None

@@ -2,41 +2,41 @@
 
 use std::fmt;
 
-/// How fully a request is recorded. Each level has what is in those before it.
+/// The audit level of a request. Each level includes the previous ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
-    /// Not at all.
+    /// Not audited.
     #[default]
     None,
-    /// Who asked for what, and how it went.
+    /// The user, the request's attributes and the outcome.
     Metadata,
-    /// What was sent.
+    /// Adds the request body.
     Request,
-    /// What came back.
+    /// Adds the response body.
     RequestResponse,
 }
 
-/// When a request is recorded.
+/// The stage at which a request is audited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// It has come, and nobody has looked at it.
+    /// The request was received and has not been handled yet.
     RequestReceived,
-    /// The answer of one that lasts has begun.
+    /// The response to a long-running request has started.
     ResponseStarted,
-    /// It is answered to the end.
+    /// The response is complete.
     ResponseComplete,
-    /// A panic ended it.
+    /// The request panicked.
     Panic,
 }
 
-/// How one request is recorded.
+/// The audit settings for one request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Terms {
-    /// How fully.
+    /// The audit level.
     pub(crate) level: Level,
     /// Whether objects are recorded without their `managedFields`.
     pub(crate) omit_managers: bool,
-    /// The stages without an event, by their numbers.
+    /// Whether each stage is omitted, indexed by stage.
     omitted: [bool; 4],
 }
 
@@ -87,18 +87,18 @@ impl Terms {
     }
 }
 
-/// Records the end of an answer that lasts, or of a request that has none, when it is dropped.
+/// A drop guard that audits the end of a long-running response, or of a request that got no response.
 pub(crate) struct Ending(Option<Box<dyn FnOnce() + Send + Sync>>);
 
 // === impl Ending ===
 
 impl Ending {
-    /// Records it so.
+    /// Creates a guard that calls `record` on drop.
     pub(crate) fn new(record: impl FnOnce() + Send + Sync + 'static) -> Self {
         Self(Some(Box::new(record)))
     }
 
-    /// Records nothing.
+    /// Disarms the guard.
     pub(crate) fn forget(mut self) {
         self.0 = None;
     }

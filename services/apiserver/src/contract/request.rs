@@ -12,22 +12,22 @@ use trireme_telemetry::TraceParent;
 
 use super::{Credentials, RequestInfo};
 
-/// One request, whichever door it came through.
+/// A REST or gRPC request.
 #[derive(Debug, Default)]
 pub struct Request {
-    /// What is asked.
+    /// The request's attributes.
     pub info: RequestInfo,
-    /// The query, decoded, in order; at the gRPC door the verb's options in the same form.
+    /// The decoded query parameters, in order. For gRPC, the verb's options in the same form.
     pub query: Vec<(String, String)>,
     /// The body.
     pub body: Bytes,
-    /// The body's media type, with its parameters; empty when it was not named.
+    /// The body's media type with its parameters; empty if unspecified.
     pub content_type: String,
-    /// What the client takes, as its `Accept` has it.
+    /// Its `Accept` header.
     pub accept: String,
-    /// Whether it takes answers that are compressed with gzip.
+    /// Whether the client accepts gzip responses.
     pub gzip: bool,
-    /// Who it claims to be.
+    /// Its credentials.
     pub credentials: Credentials,
     /// Its `User-Agent`.
     pub user_agent: String,
@@ -35,7 +35,7 @@ pub struct Request {
     pub source: Option<IpAddr>,
     /// Its `Audit-ID`.
     pub audit_id: Option<String>,
-    /// The method it called at the gRPC door.
+    /// The gRPC method, for a gRPC request.
     pub rpc: Option<&'static str>,
     /// Its `traceparent`.
     pub traceparent: Option<TraceParent>,
@@ -43,7 +43,7 @@ pub struct Request {
     pub session: Option<String>,
     /// Its `If-None-Match`.
     pub if_none_match: Option<String>,
-    /// The claim it writes under.
+    /// The shard lease that fences its write.
     pub fence: Option<Fence>,
 }
 
@@ -55,13 +55,13 @@ impl Request {
         self.query.iter().find(|(k, _)| k == name).map(|(_, v)| v.as_str())
     }
 
-    /// The query as it stands in a URL.
+    /// The query, URL-encoded.
     pub(crate) fn query_string(&self) -> String {
         url::form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.query).finish()
     }
 
-    /// The one name that a field selector on `metadata.name` leaves: what authorization then asks about, as if the
-    /// request named it.
+    /// The single name that a field selector on `metadata.name` requires. Authorization treats it as the request's
+    /// name.
     pub(crate) fn pinned_name(&self) -> Option<String> {
         let selector = trireme_machinery::fields::Selector::parse(self.param("fieldSelector")?).ok()?;
         let name = selector.requires_exact("metadata.name")?;
@@ -74,22 +74,22 @@ impl Request {
     }
 }
 
-/// What stands at a path outside of the API's objects.
+/// The response for a non-resource path.
 pub(crate) enum Page {
     /// A document.
     Raw(RawAnswer),
-    /// Why there is none that the client takes.
+    /// The error if the client accepts no available format.
     Status(Box<Status>),
 }
 
-/// An answer that is not an API object.
+/// A response that is not an API object.
 #[derive(Debug)]
 pub(crate) struct RawAnswer {
     /// The HTTP status code.
     pub(crate) code: u16,
     /// Its media type.
     pub(crate) content_type: String,
-    /// More headers (`ETag`, `Cache-Control`, …).
+    /// Additional headers (`ETag`, `Cache-Control`, …).
     pub(crate) headers: Vec<(String, String)>,
     /// The bytes.
     pub(crate) body: Body,
@@ -97,9 +97,9 @@ pub(crate) struct RawAnswer {
 
 /// Bytes, or a stream of them.
 pub(crate) enum Body {
-    /// All at once.
+    /// A complete body.
     Full(Bytes),
-    /// As they come.
+    /// A streamed body.
     Stream(Pin<Box<dyn Stream<Item = std::io::Result<Bytes>> + Send>>),
 }
 

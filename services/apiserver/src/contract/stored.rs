@@ -12,20 +12,20 @@ use trireme_machinery::codec::deep;
 use trireme_machinery::labels;
 use trireme_telemetry::Cause;
 
-/// The `apiVersion` and `kind` of what is stored under one prefix.
+/// The `apiVersion` and `kind` of the objects stored under one prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TypeMeta {
-    /// As `apps/v1`.
+    /// For example `apps/v1`.
     pub(crate) api_version: String,
-    /// As `Deployment`.
+    /// For example `Deployment`.
     pub(crate) kind: String,
 }
 
-/// What of an object's metadata is asked for at every request of a client or a worker.
+/// The parts of an object's metadata that are needed for every client or worker request.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Summary {
-    /// When it may go; None while nobody asked for its deletion.
+    /// Its deletion timestamp; `None` unless deletion was requested.
     pub(crate) deletion_timestamp: Option<Timestamp>,
     /// Its annotations.
     pub(crate) annotations: Option<BTreeMap<String, String>>,
@@ -37,7 +37,7 @@ pub(crate) type Pairs = Box<[(Box<str>, Box<str>)]>;
 /// A version of an object. Immutable and shared.
 #[derive(Debug, Clone)]
 pub(crate) struct Stored {
-    /// What it is.
+    /// Its apiVersion and kind.
     pub(crate) type_meta: Arc<TypeMeta>,
     /// Its key in the store.
     pub(crate) key: Box<str>,
@@ -53,24 +53,24 @@ pub(crate) struct Stored {
     pub(crate) cause: Option<Arc<Cause>>,
     /// Its labels, sorted by key.
     pub(crate) labels: Pairs,
-    /// What field selectors can ask for, beside name and namespace.
+    /// The selectable fields other than name and namespace.
     pub(crate) fields: Pairs,
-    /// The object as JSON without `apiVersion` and `kind`, `metadata` first, and in it the resourceVersion.
+    /// The object as JSON without `apiVersion` and `kind`. `metadata` comes first, and starts with the resourceVersion.
     pub(crate) body: Bytes,
-    /// The value as it is stored, if its definition reads it as another: a later definition may read it otherwise again.
+    /// The stored value, if decoding with its CRD changed it. A later CRD may decode it differently again.
     pub(crate) raw: Option<Bytes>,
-    /// Whether it would be sealed with another key now. A plugin's key changes at any time, so only a read of the store says
-    /// this, never the cache.
+    /// Whether it would now be encrypted with another key. A KMS plugin's key can change at any time, so only a store
+    /// read sets this, never the cache.
     pub(crate) stale: bool,
-    /// Where `metadata.managedFields` stand in the body, with the comma before them: at the end of the metadata, and empty
-    /// where there are none.
+    /// The byte range of `metadata.managedFields` in the body, including the preceding comma. It is at the end of the
+    /// metadata, and empty if there are none.
     pub(crate) managers: Range<usize>,
 }
 
 // === impl Stored ===
 
 impl Stored {
-    /// The object, parsed. It costs a parse: callers that need it again keep it.
+    /// Parses the object. Callers that need it again should keep the result.
     pub(crate) fn value(&self) -> Value {
         let mut value: Value = deep::from_slice(&self.body).unwrap_or_default();
         if let Value::Object(map) = &mut value {
@@ -80,7 +80,7 @@ impl Stored {
         value
     }
 
-    /// A part of its metadata, without a parse of the whole.
+    /// Returns part of the metadata without parsing the whole object.
     pub(crate) fn glance(&self) -> Summary {
         #[derive(Default, Deserialize)]
         struct Object {
@@ -89,7 +89,7 @@ impl Stored {
         serde_json::from_slice::<Object>(&self.body).unwrap_or_default().metadata
     }
 
-    /// What a field selector finds under a name of its kind.
+    /// The value of one of its kind's selectable fields.
     pub(crate) fn field(&self, name: &str) -> &str {
         self.fields.iter().find_map(|(known, value)| (**known == *name).then_some(&**value)).unwrap_or_default()
     }
@@ -113,7 +113,7 @@ impl Stored {
         out.into()
     }
 
-    /// The object as JSON with nothing but its metadata, and that without `managedFields`.
+    /// The object as JSON with only its metadata, without `managedFields`.
     pub(crate) fn encode_metadata(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.managers.start + 64);
         prefixed(&self.type_meta, &self.body[..self.managers.start], &mut out);
@@ -123,7 +123,7 @@ impl Stored {
 
     /// Its metadata as JSON.
     pub(crate) fn metadata(&self) -> &[u8] {
-        // It is the first of the body, and ends behind the managed fields.
+        // The metadata comes first in the body, and ends after the managed fields.
         self.body.get(r#"{"metadata":"#.len()..=self.managers.end).unwrap_or(b"{}")
     }
 
@@ -147,7 +147,7 @@ impl labels::Labels for Stored {
 
 /// Appends `body` (a JSON object) with `kind` and `apiVersion` in front.
 pub(crate) fn prefixed(type_meta: &TypeMeta, body: &[u8], out: &mut Vec<u8>) {
-    // Kinds and versions are names of letters, digits, dots and slashes: nothing to escape.
+    // Kinds and versions contain only letters, digits, dots and slashes, so they need no escaping.
     out.extend_from_slice(b"{\"kind\":\"");
     out.extend_from_slice(type_meta.kind.as_bytes());
     out.extend_from_slice(b"\",\"apiVersion\":\"");

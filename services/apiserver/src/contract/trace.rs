@@ -13,60 +13,60 @@ pub(crate) struct Trace {
     waiting: Mutex<Option<Span>>,
 }
 
-/// How a request came into its trace.
+/// How a request joined its trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The client brought the trace, or begins one.
+    /// The client supplied the trace, or starts one.
     Client,
-    /// It is a write by somebody who reacts to objects, and nothing is known yet of what to.
+    /// A write by a component that reacts to objects, whose trigger is not known yet.
     Silent,
-    /// It was inferred, from an intent of this time.
+    /// The trace was inferred from an intent with this timestamp.
     Inferred(i64),
 }
 
 // === impl Trace ===
 
 impl Trace {
-    /// Within a span that is there already.
+    /// Creates a trace within an existing span.
     pub(crate) fn within(span: Option<TraceParent>) -> Self {
         let own = span.map(|span| (span, Origin::Client)).map(OnceLock::from).unwrap_or_default();
         Self { own, waiting: Mutex::default() }
     }
 
-    /// The request's own span, the cause of what it writes. None where the request is not traced, and as long as its span
-    /// waits.
+    /// The request's own span, which is the cause of its writes. `None` if the request is not traced, or its span is
+    /// still deferred.
     pub(crate) fn own(&self) -> Option<TraceParent> {
         self.own.get().map(|(own, _)| *own)
     }
 
-    /// Whether the request's span is there and goes to the collector.
+    /// Whether the request's span exists and is exported to the collector.
     pub(crate) fn is_recorded(&self) -> bool {
         self.own().is_some_and(|own| own.sampled())
     }
 
-    /// How it came into its trace.
+    /// How the request joined its trace.
     pub(crate) fn origin(&self) -> Option<Origin> {
         self.own.get().map(|(_, origin)| *origin)
     }
 
-    /// The span has the parent it will have.
+    /// Records that the span has its final parent.
     pub(crate) fn settle(&self, span: &Span, origin: Origin) {
         if let Some(own) = span.trace_parent() {
             let _ = self.own.set((own, origin));
         }
     }
 
-    /// The span is opened once the request's object is known.
+    /// Defers opening the span until the request's object is known.
     pub(crate) fn wait(&self, span: Span) {
         *self.waiting.lock() = Some(span);
     }
 
-    /// The span that waits, if one does. It does no longer.
+    /// Takes the deferred span, if there is one.
     pub(crate) fn waited(&self) -> Option<Span> {
         self.waiting.lock().take()
     }
 
-    /// The request is over: a span that still waits has no parent.
+    /// Ends the request. A span that is still deferred gets no parent.
     pub(crate) fn close(&self) {
         if let Some(span) = self.waited() {
             self.settle(&span, Origin::Client);

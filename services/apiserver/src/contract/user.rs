@@ -15,15 +15,15 @@ pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
 pub(crate) const ANONYMOUS: &str = "system:anonymous";
 /// The group of the nodes' kubelets.
 pub(crate) const NODES: &str = "system:nodes";
-/// What the name of a node's kubelet begins with.
+/// The prefix of a kubelet's user name.
 pub(crate) const NODE_PREFIX: &str = "system:node:";
 /// The group of all service accounts.
 pub(crate) const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 /// The group that may read health and metrics.
 pub(crate) const MONITORING: &str = "system:monitoring";
-/// The identity of the API server's own duties.
+/// The user name of the API server's bootstrap controllers.
 pub(crate) const APISERVER: &str = "system:apiserver";
-/// What the name of a service account's user begins with.
+/// The prefix of a service account's user name.
 pub(crate) const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
 /// Keys of `extra` that a credential fills in.
@@ -40,7 +40,7 @@ pub(crate) mod extra {
     pub(crate) const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 }
 
-/// Who makes a request. Its JSON is `authentication.k8s.io/v1` `UserInfo`.
+/// The user that makes a request. Its JSON is `authentication.k8s.io/v1` `UserInfo`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserInfo {
     /// The name, unique among active users.
@@ -52,7 +52,7 @@ pub struct UserInfo {
     /// The groups, in the order in which the credential names them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) groups: Vec<String>,
-    /// What else the credential says.
+    /// Additional attributes from the credential.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) extra: BTreeMap<String, Vec<String>>,
 }
@@ -69,13 +69,13 @@ impl UserInfo {
         Self::new(ANONYMOUS, &[UNAUTHENTICATED])
     }
 
-    /// The identity under which the API server does its own duties.
+    /// The identity of the API server's bootstrap controllers.
     #[must_use]
     pub(crate) fn apiserver() -> Self {
         Self::new(APISERVER, &[MASTERS, AUTHENTICATED])
     }
 
-    /// Whether it is anybody: before the credentials are judged it is not. Some have no name.
+    /// Whether the user has been identified, which is false before authentication. An identified user may have no name.
     #[must_use]
     pub(crate) fn is_known(&self) -> bool {
         *self != Self::default()

@@ -2,23 +2,24 @@
 
 use std::collections::HashSet;
 
-/// When all warnings together have more characters, each is truncated; when they still have, no more are taken.
+/// The limit on the total characters of all warnings. Above it each warning is truncated, and if they still exceed it,
+/// further ones are dropped.
 const TOTAL: usize = 4096;
-/// The characters of a truncated warning.
+/// The length of a truncated warning, in characters.
 const TRUNCATED: usize = 256;
 
-/// Warnings in the order in which they came, each once.
+/// Warnings in insertion order, without duplicates.
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
     seen: HashSet<String>,
     texts: Vec<String>,
-    /// The characters of all texts as they came, and of all as they would be truncated.
+    /// The total characters of all warnings, in full and when truncated.
     whole: usize,
     truncated: usize,
 }
 
 impl Warnings {
-    /// Adds one, if there is room.
+    /// Adds a warning if there is room.
     pub(super) fn add(&mut self, text: String) {
         let is_full = self.whole > TOTAL && self.truncated >= TOTAL;
         if is_full || text.is_empty() || !self.seen.insert(text.clone()) {
@@ -30,7 +31,7 @@ impl Warnings {
         self.texts.push(text);
     }
 
-    /// As they are sent.
+    /// Returns the warnings as they are sent.
     pub(super) fn texts(&self) -> Vec<String> {
         let most = if self.whole > TOTAL { TRUNCATED } else { TOTAL };
         self.texts.iter().map(|text| text.chars().take(most).collect()).collect()
@@ -41,7 +42,7 @@ impl Warnings {
 mod tests {
     use super::*;
 
-    /// The lengths that are sent of so many warnings of one length, each given twice.
+    /// Returns the lengths sent for `count` warnings of one length, each added twice.
     fn sent(count: usize, length: usize) -> Vec<usize> {
         let mut warnings = Warnings::default();
         (0..2 * count).for_each(|n| warnings.add(format!("{:é>length$}", n / 2)));

@@ -20,30 +20,30 @@ use crate::cache::Cache;
 use crate::contract::{Context, Objects, Stored};
 use crate::error::Error;
 
-/// How an APIService is kept.
+/// The label that says how an APIService is managed.
 const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
 const AT_START: &str = "onstart";
 const ALWAYS: &str = "true";
 
-/// The duty.
+/// The controller that maintains the local APIServices.
 pub(crate) struct ApiServices {
     objects: Arc<dyn Objects>,
     cache: Cache,
     kind: Arc<Kind>,
-    /// The kinds, and the edition of the APIServices, at which nothing was left to do.
+    /// The kinds and the APIService edition at the last run that had nothing to do.
     done: ArcSwapOption<(Arc<Registry>, u64)>,
 }
 
 // === impl ApiServices ===
 
 impl ApiServices {
-    /// Keeps APIServices up.
+    /// Creates the controller.
     pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
         let kind = around.kind("apiregistration.k8s.io", "apiservices")?;
         Ok(Self { objects: around.objects.clone(), cache: around.cache.clone(), kind, done: ArcSwapOption::empty() })
     }
 
-    /// Removes those that stand for nothing any more.
+    /// Deletes the APIServices whose API no longer exists.
     async fn clear(&self, present: &[Arc<Stored>], wanted: &[Value], starting: bool) -> Result<(), Status> {
         let context = Context::internal(self.check());
         let managed = |stored: &Stored| match stored.label(MANAGED) {
@@ -71,7 +71,7 @@ impl BootstrapController for ApiServices {
 
     async fn run(&self) -> Result<(), Status> {
         let reader = self.objects.reader();
-        // In this order: whoever sees an APIService knows its definition.
+        // Read in this order, so that the CRD of every listed APIService is known.
         let (edition, present) = (reader.edition(&self.kind), reader.list(&self.kind, None));
         let kinds = self.cache.kinds();
         let done = self.done.load_full();
@@ -117,7 +117,7 @@ fn wanted(kinds: &Registry) -> Vec<Value> {
     all.iter().map(object).collect()
 }
 
-/// Makes an APIService say what it should, if it is one of ours.
+/// Updates an APIService to the desired state, if it is managed automatically.
 fn amend(wanted: &Value, api_service: &mut Value) {
     if matches!(meta::label(api_service, MANAGED), Some(ALWAYS | AT_START)) {
         api_service["spec"] = wanted["spec"].clone();

@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::contract::Objects;
 use crate::error::Error;
 
-/// The duty.
+/// The controller that publishes the authentication configuration.
 pub(crate) struct AuthenticationConfig {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
@@ -24,7 +24,7 @@ pub(crate) struct AuthenticationConfig {
 impl AuthenticationConfig {
     /// Publishes the CAs and headers of the flags.
     pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
-        // What can't be read is told at the start.
+        // Report unreadable files at startup.
         data(&around.config)?;
         let (objects, config) = (around.objects.clone(), around.config.clone());
         Ok(Self { objects, kind: around.kind("", "configmaps")?, config })

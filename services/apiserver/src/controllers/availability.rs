@@ -22,27 +22,27 @@ use crate::contract::{Context, Objects};
 use crate::error::Error;
 use crate::outbound::service::{Way, ready};
 
-/// How often a server is asked at once: one answer is enough.
+/// The number of concurrent probes of a server. One success is enough.
 const ATTEMPTS: usize = 5;
-/// How long it may take.
+/// The probe timeout.
 const TIMEOUT: Duration = Duration::from_secs(6);
-/// How soon one that answered is asked again, and one that did not.
+/// The probe intervals for a server that responded, and for one that did not.
 const AGAIN: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(2)];
 
 const AVAILABLE: &str = "Available";
 
-/// The duty.
+/// The controller that maintains the availability conditions of APIServices.
 pub(crate) struct Availability {
     objects: Arc<dyn Objects>,
     aggregation: Aggregation,
     kind: Arc<Kind>,
-    /// When each was asked last, and what decided about it then. Only the duty's own task has it.
+    /// The time and inputs of each server's last probe. Only the controller's own task uses it.
     asked: Mutex<HashMap<String, LastProbe>>,
-    /// The edition of the APIServices at which those of this server had their condition.
+    /// The APIService edition at which all local APIServices had their condition.
     settled: AtomicU64,
 }
 
-/// When somebody was asked, and under which circumstances.
+/// The time and inputs of a probe.
 struct LastProbe {
     spec: Value,
     way: Vec<i64>,
@@ -50,7 +50,7 @@ struct LastProbe {
     well: bool,
 }
 
-/// Why an APIService is available, or is not.
+/// Why an APIService is or is not available.
 struct Verdict {
     well: bool,
     reason: &'static str,
@@ -60,14 +60,14 @@ struct Verdict {
 // === impl Availability ===
 
 impl Availability {
-    /// Keeps the conditions up.
+    /// Creates the controller.
     pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
         let kind = around.kind("apiregistration.k8s.io", "apiservices")?;
         let (objects, aggregation) = (around.objects.clone(), around.aggregation.clone());
         Ok(Self { objects, aggregation, kind, asked: Mutex::default(), settled: AtomicU64::new(u64::MAX) })
     }
 
-    /// Whether it is time to ask, since something changed or by the clock.
+    /// Whether a probe is due, because something changed or the interval elapsed.
     fn is_due(&self, server: &Server, way: &Way) -> bool {
         let asked = self.asked.lock();
         asked.get(&server.name).is_none_or(|asked| {
@@ -87,7 +87,7 @@ impl Availability {
         }
     }
 
-    /// Keeps the condition of one server's APIService up.
+    /// Updates the condition of one server's APIService.
     async fn tend(&self, server: &Server) -> Result<(), Status> {
         let way = self.aggregation.way(server);
         if !self.is_due(server, &way) {
@@ -103,7 +103,7 @@ impl Availability {
         Ok(())
     }
 
-    /// Asks for a document that every server has.
+    /// Requests a document that every server has.
     async fn ask(&self, server: &Server) -> Result<(), String> {
         let (path, address) = (server.path(), self.aggregation.locate(server).map_err(|status| status.message)?);
         let code = address.ask(server, &path, &[], TIMEOUT).await?.status().as_u16();
@@ -114,7 +114,7 @@ impl Availability {
         Err(format!("failing or missing response from {url}: bad status from {url}: {code}"))
     }
 
-    /// Says of APIServices that name no server (any more) that this one answers, which it always does.
+    /// Marks APIServices that have no remote server as available, since this server serves them.
     async fn settle_own(&self) -> Result<(), Status> {
         let reader = self.objects.reader();
         let edition = reader.edition(&self.kind);
@@ -169,7 +169,7 @@ impl BootstrapController for Availability {
         self.settle_own().await?;
         let servers = self.aggregation.servers();
         self.asked.lock().retain(|name, _| servers.iter().any(|server| server.name == *name));
-        // At once: a round takes as long as the slowest of them, not as all.
+        // Probe concurrently, so that a round takes only as long as the slowest server.
         let tended = servers.iter().map(|server| self.tend(server));
         join_all(tended).await.into_iter().collect()
     }
@@ -179,7 +179,7 @@ fn revisions(way: &Way) -> Vec<i64> {
     way.service.iter().chain(&way.slices).map(|stored| stored.revision).collect()
 }
 
-/// What is wrong before anybody is asked.
+/// Checks for problems that are detectable without a probe.
 fn look(server: &Server, way: &Way) -> Result<(), (&'static str, String)> {
     let reference = &server.service;
     let (name, namespace, port) = (&reference.name, quote(&reference.namespace), reference.port);

@@ -11,10 +11,10 @@ use trireme_machinery::status::Status;
 
 use crate::contract::{Context, Objects, Stored};
 
-/// How many objects are written at once: enough for the store to commit them together.
+/// The number of concurrent writes: enough for the store to commit them together.
 const AT_ONCE: usize = 16;
 
-/// Creates `object` if it is not there, else lets `amend` change what is there. An unchanged object is not written.
+/// Creates `object` if it is missing, or else lets `amend` change the existing one. An unchanged object is not written.
 pub(crate) async fn ensure<F>(
     objects: &dyn Objects,
     controller: &str,
@@ -46,12 +46,12 @@ where
         amend(value);
         Ok(())
     };
-    // Where someone deleted it meanwhile, the next round makes it again.
+    // If it was deleted in the meantime, the next run recreates it.
     objects.update(&context, kind, namespace, name, "", &mut change).await.map(|_| ())
 }
 
-/// Deletes the very object that was looked at; if `as_seen`, only while nobody has changed it since. False: it is gone, or
-/// another one by now.
+/// Deletes exactly the observed object; with `as_seen`, only if it is unchanged. Returns false if it is gone or is no
+/// longer the same.
 pub(crate) async fn remove(
     objects: &dyn Objects,
     context: &Context,
@@ -70,7 +70,7 @@ pub(crate) async fn remove(
     }
 }
 
-/// What became of a write to an object that others may have deleted: then there is nothing left to do.
+/// Treats a write to a concurrently deleted object as successful, since nothing is left to do.
 pub(crate) fn unless_gone<T>(written: Result<T, Status>) -> Result<(), Status> {
     match written {
         Err(status) if !status.is_not_found() => Err(status),
@@ -78,7 +78,7 @@ pub(crate) fn unless_gone<T>(written: Result<T, Status>) -> Result<(), Status> {
     }
 }
 
-/// [`ensure`] for many objects at once; the first failure is reported after all were tried.
+/// Runs [`ensure`] for many objects concurrently. Tries all of them, then reports the first failure.
 pub(crate) async fn ensure_all(
     objects: &Arc<dyn Objects>,
     controller: &'static str,
@@ -100,7 +100,7 @@ async fn one(
     ensure(objects.as_ref(), controller, &kind, &object, |value| amend(&object, value)).await
 }
 
-/// Adds to `value` what `wanted` has in this map (labels, annotations) and it lacks or has differently.
+/// Copies the missing or differing entries of a map (labels, annotations) from `wanted` to `value`.
 pub(crate) fn merge_map(wanted: &Value, value: &mut Value, field: &str) {
     for (key, text) in wanted["metadata"][field].as_object().into_iter().flatten() {
         value["metadata"][field][key] = text.clone();

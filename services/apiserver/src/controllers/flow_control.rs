@@ -17,7 +17,7 @@ use crate::contract::Objects;
 use crate::error::Error;
 use crate::flowcontrol::bootstrap::{self, AUTOUPDATE, GROUP, is_mandatory};
 
-/// The duty.
+/// The controller that maintains the default priority levels and FlowSchemas.
 pub(crate) struct FlowControl {
     objects: Arc<dyn Objects>,
     levels: Arc<Kind>,
@@ -25,7 +25,7 @@ pub(crate) struct FlowControl {
 }
 
 impl FlowControl {
-    /// Keeps levels and schemas up.
+    /// Creates the controller.
     pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
         Ok(Self {
             objects: around.objects.clone(),
@@ -53,7 +53,7 @@ impl BootstrapController for FlowControl {
     }
 }
 
-/// Brings back what the specification says; fields that were defaulted or added since stay.
+/// Restores the desired spec. Fields that were defaulted or added since are kept.
 fn amend(wanted: &Value, value: &mut Value) {
     if !is_mandatory(wanted) && meta::annotation(value, AUTOUPDATE) != Some("true") {
         return;

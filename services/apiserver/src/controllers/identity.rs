@@ -23,33 +23,33 @@ use crate::error::Error;
 const NAMESPACE: &str = "kube-system";
 const LABEL: &str = "apiserver.kubernetes.io/identity";
 const WHO: &str = "kube-apiserver";
-/// Where the replica is reached. Replicas write it for each other, into their own Leases.
+/// The annotation with a replica's address. Each replica writes it to its own Lease for the others.
 const ADDRESS: &str = "apiserver.trireme.io/advertise-address";
 const SECONDS: i64 = 3600;
-/// After how long without renewal a replica no longer counts for endpoints.
+/// How long after its last renewal a replica is dropped from the endpoints.
 const ALIVE: Duration = Duration::from_secs(35);
 
-/// The duty to say that this replica lives.
+/// The controller that renews this replica's identity Lease.
 pub(crate) struct Identity {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
     name: String,
     holder: String,
     hostname: String,
-    /// Where others reach it; absent where it keeps out of the endpoints.
+    /// Its advertised address; `None` if it stays out of the endpoints.
     address: Option<String>,
     leaves: CancellationToken,
 }
 
-/// The duty to remove the Leases of replicas that are gone.
+/// The controller that deletes the Leases of replicas that are gone.
 pub(crate) struct LeaseCollector {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
-    /// Our own Lease.
+    /// The name of this replica's own Lease.
     name: String,
 }
 
-/// The name of the replica that is reached there.
+/// The name of the replica at this address and port.
 pub(crate) fn name(advertise: IpAddr, port: u16) -> Result<String, Error> {
     let seed = format!("{}/{advertise}:{port}", trireme_service::hostname()?);
     let hash: String = hex::encode(Sha256::digest(seed)).chars().take(26).collect();
@@ -73,7 +73,7 @@ impl Identity {
         })
     }
 
-    /// Its counterpart for the others.
+    /// Returns the controller that cleans up the other replicas' Leases.
     #[must_use]
     pub(crate) fn burial(&self) -> LeaseCollector {
         LeaseCollector { objects: self.objects.clone(), kind: self.kind.clone(), name: self.name.clone() }
@@ -82,7 +82,7 @@ impl Identity {
     async fn renew(&self) -> Result<(), Status> {
         let context = Context::internal(self.check());
         let now = time::format_micro(context.now);
-        // Nobody is to come any more to a server that ends.
+        // A server that is shutting down should get no new clients.
         let address = self.address.as_ref().filter(|_| !self.leaves.is_cancelled());
         let mut object = json!({
             "apiVersion": "coordination.k8s.io/v1",
@@ -98,7 +98,7 @@ impl Identity {
             meta::set_annotation(&mut object, ADDRESS, address);
         }
         let mut change = |value: &mut Value| {
-            // An update of an absent Lease makes it.
+            // Updating a missing Lease creates it.
             if meta::name(value).is_empty() {
                 *value = object.clone();
                 return Ok(());
@@ -146,7 +146,7 @@ fn is_older(lease: &Value, now: Timestamp, seconds: i64) -> bool {
     renewed.is_none_or(|renewed| now.as_second() - renewed.as_second() > seconds)
 }
 
-/// The addresses and ports of the replicas that live.
+/// The addresses and ports of the live replicas.
 pub(super) fn living(reader: &dyn Reader, kind: &Kind, now: Timestamp) -> Vec<(IpAddr, u16)> {
     let alive = i64::try_from(ALIVE.as_secs()).unwrap_or(i64::MAX);
     let leases = identities(reader, kind);

@@ -24,7 +24,7 @@ use crate::error::Error;
 const NAMESPACE: &str = "default";
 const NAME: &str = "kubernetes";
 
-/// The duty.
+/// The controller that maintains the kubernetes Service.
 pub(crate) struct KubernetesService {
     objects: Arc<dyn Objects>,
     services: Arc<Kind>,
@@ -36,12 +36,12 @@ pub(crate) struct KubernetesService {
     own: (IpAddr, u16),
     /// Whether this server is one of the endpoints.
     reconciles: bool,
-    /// Cancelled when it is so no longer.
+    /// Cancelled when this server is to leave the endpoints.
     leaves: CancellationToken,
 }
 
 impl KubernetesService {
-    /// Keeps the Service pointing to the living replicas.
+    /// Creates the controller, which keeps the Service pointing to the live replicas.
     pub(crate) fn new(around: &Surroundings, allocator: &Allocator) -> Result<Self, Error> {
         let range =
             allocator.ranges().first().ok_or_else(|| Error::Flag("--service-cluster-ip-range is empty".into()))?;
@@ -146,7 +146,8 @@ impl BootstrapController for KubernetesService {
         Duration::from_secs(10)
     }
 
-    /// Whoever reached this server does not need the Service, and upstream writes its endpoints only when it is ready.
+    /// A client that reached this server does not need the Service, and upstream writes its endpoints only once it is
+    /// ready.
     fn holds_readiness(&self) -> bool {
         false
     }

@@ -38,61 +38,61 @@ use crate::contract::Objects;
 use crate::error::Error;
 use crate::required_kinds;
 
-/// How soon a duty is tried again after it failed; doubled up to its own rhythm.
+/// The initial retry delay of a failed controller. It doubles up to the controller's interval.
 const FIRST_RETRY: Duration = Duration::from_millis(200);
 
-/// Something that is kept up.
+/// A controller that the API server runs itself to maintain built-in state.
 #[async_trait]
 pub(crate) trait BootstrapController: Send + Sync {
-    /// Its health check, in the name that upstream has for the same work.
+    /// The name of its health check, the same as upstream's for that work.
     fn check(&self) -> &'static str;
 
-    /// After how long it is looked at again.
+    /// The interval between runs.
     fn rhythm(&self) -> Duration;
 
-    /// The kind that it looks at, if its changes are not to wait for the next look.
+    /// The kind whose changes trigger an immediate run, if any.
     fn follows(&self) -> Option<&Kind> {
         None
     }
 
-    /// Whether the server is not ready before it was done once.
+    /// Whether readiness waits for its first successful run.
     fn holds_readiness(&self) -> bool {
         true
     }
 
-    /// Makes what is there what it should be.
+    /// Reconciles once.
     async fn run(&self) -> Result<(), Status>;
 }
 
-/// Everything that duties have in common.
+/// The dependencies shared by the bootstrap controllers.
 #[derive(Clone)]
 pub(crate) struct Surroundings {
-    /// Reads and writes.
+    /// Reads and writes objects.
     pub(crate) objects: Arc<dyn Objects>,
     /// The kinds.
     pub(crate) registry: Arc<Registry>,
     /// The flags.
     pub(crate) config: Arc<Config>,
-    /// The address that the cluster reaches this replica under.
+    /// This replica's advertised address.
     pub(crate) advertise: std::net::IpAddr,
-    /// The port of HTTPS.
+    /// The HTTPS port.
     pub(crate) port: u16,
     /// The watch cache.
     pub(crate) cache: Cache,
-    /// The API servers beside this one.
+    /// The aggregated API servers.
     pub(crate) aggregation: Aggregation,
-    /// Cancelled when the server is told to end. It may go on for a while, and then its duties do, too.
+    /// Cancelled when shutdown is requested. The server and its controllers may keep running for a while.
     pub(crate) leaves: CancellationToken,
 }
 
 impl Surroundings {
-    /// A kind that a duty needs.
+    /// Looks up a kind that a controller needs.
     pub(crate) fn kind(&self, group: &str, plural: &str) -> Result<Arc<Kind>, Error> {
         required_kinds::kind(&self.registry, group, plural)
     }
 }
 
-/// Starts all duties. `done` hears of each whenever it was done.
+/// Starts all bootstrap controllers. `done` is called after each successful run.
 pub(crate) fn start<F>(
     around: &Surroundings,
     allocator: &Arc<Allocator>,
@@ -112,7 +112,7 @@ where
             });
         }
     };
-    // In the order in which upstream's health pages list them.
+    // In the order of upstream's health endpoints.
     let identity = identity::Identity::new(around)?;
     let burial = identity.burial();
     keep(vec![
@@ -137,7 +137,7 @@ where
     Ok(())
 }
 
-/// Does a duty again and again, and at once when the server is told to end.
+/// Runs a controller periodically, and immediately when shutdown is requested.
 async fn keep_up(
     controller: Arc<dyn BootstrapController>,
     cache: Cache,
@@ -145,7 +145,7 @@ async fn keep_up(
     flag: Flag,
     done: impl Fn(&'static str),
 ) {
-    // Before, everything would look as if it were missing.
+    // Before the cache has synced, everything would appear to be missing.
     if cache.heads().wait_for(|head| head.synced).await.is_err() {
         return;
     }
@@ -178,7 +178,7 @@ async fn keep_up(
     }
 }
 
-/// Ends when a kind has changed since an edition; without one, never.
+/// Completes when a kind has changed since an edition. With `None`, never completes.
 async fn changed(cache: &Cache, since: Option<(&Kind, u64)>) {
     let Some((kind, edition)) = since else { return std::future::pending().await };
     if cache.heads().wait_for(|_| cache.edition(&kind.storage) != edition).await.is_err() {

@@ -15,14 +15,14 @@ use crate::error::Error;
 
 const NAMESPACES: [&str; 4] = ["kube-system", "kube-public", "kube-node-lease", "default"];
 
-/// The duty.
+/// The controller that maintains the system namespaces.
 pub(crate) struct Namespaces {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
 }
 
 impl Namespaces {
-    /// Keeps the namespaces up.
+    /// Creates the controller.
     pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
         Ok(Self { objects: around.objects.clone(), kind: around.kind("", "namespaces")? })
     }

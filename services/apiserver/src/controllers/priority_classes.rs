@@ -26,14 +26,14 @@ const CLASSES: [(&str, i64, &str); 2] = [
     ),
 ];
 
-/// The duty.
+/// The controller that maintains the system PriorityClasses.
 pub(crate) struct PriorityClasses {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
 }
 
 impl PriorityClasses {
-    /// Keeps the classes up.
+    /// Creates the controller.
     pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
         Ok(Self { objects: around.objects.clone(), kind: around.kind("scheduling.k8s.io", "priorityclasses")? })
     }

@@ -21,43 +21,43 @@ use super::{BootstrapController, Surroundings};
 use crate::aggregation::{Aggregation, Server, entries};
 use crate::openapi::{Remote, Remotes, Specification};
 
-/// How long a list of resources may take, and how long a whole document.
+/// The timeouts for a resource list and for a full document.
 const TIMEOUT: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
-/// How soon a server that answered is asked again, and how soon one that did not.
+/// The polling intervals for a server that responded, and for one that did not.
 const AGAIN: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(5)];
-/// When one is asked again of which nothing was heard, not even that it failed.
+/// When a server is polled again if its last poll reported no result, not even a failure.
 const LOST: Duration = Duration::from_secs(120);
-/// How many are asked at once.
+/// The maximum number of concurrent polls.
 const MOST: usize = 16;
-/// How long everybody is waited for before this server is ready.
+/// How long readiness waits for the first poll of all servers.
 const FIRST: Duration = Duration::from_secs(10);
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-/// The duty.
+/// The controller that fetches the documents of aggregated servers.
 pub(crate) struct RemoteDocuments {
     asker: Poller,
-    /// Only the duty's own task has it.
+    /// Only the controller's own task uses it.
     round: Mutex<Round>,
 }
 
-/// Who was asked, and who is asked now.
+/// The past and current polls.
 #[derive(Default)]
 struct Round {
-    /// By the APIService's name.
+    /// By APIService name.
     asked: HashMap<String, LastPoll>,
     asking: JoinSet<(Arc<Server>, Remote)>,
-    /// Whether there was one before.
+    /// Whether an earlier round has run.
     later: bool,
 }
 
-/// Who was asked last, and until when that will do.
+/// The server that was last polled, and when that result expires.
 struct LastPoll {
     server: Arc<Server>,
     until: Instant,
 }
 
-/// Asks one server.
+/// Polls one server.
 #[derive(Clone)]
 struct Poller {
     aggregation: Aggregation,
@@ -66,7 +66,7 @@ struct Poller {
 // === impl RemoteDocuments ===
 
 impl RemoteDocuments {
-    /// Keeps the documents up.
+    /// Creates the controller.
     pub(crate) fn new(around: &Surroundings) -> Self {
         Self::of(around.aggregation.clone())
     }
@@ -75,7 +75,7 @@ impl RemoteDocuments {
         Self { asker: Poller { aggregation }, round: Mutex::default() }
     }
 
-    /// Has those asked whose time has come, as far as there is room.
+    /// Starts the polls that are due, up to the concurrency limit.
     fn begin(&self, round: &mut Round) {
         let aggregation = &self.asker.aggregation;
         let (servers, remotes, now) = (aggregation.servers(), aggregation.remotes().load_full(), Instant::now());
@@ -96,7 +96,7 @@ impl RemoteDocuments {
         }
     }
 
-    /// Lets everybody know what is known now, with what a server has just said.
+    /// Publishes the current state, including a server's latest response.
     fn publish(&self, said: Option<Remote>) {
         let aggregation = &self.asker.aggregation;
         let (remotes, said) = (aggregation.remotes(), said.map(Arc::new));
@@ -126,7 +126,7 @@ impl Poller {
         address.ask(server, path, headers, patience).await
     }
 
-    /// What a server says now, or has said before.
+    /// Fetches a server's documents, falling back to the previous ones.
     async fn read(&self, server: &Server, before: Option<&Arc<Remote>>) -> Remote {
         let entry = match &server.discovery {
             Some(list) => Ok(json!({"resources": entries::converted(list)})),
@@ -155,7 +155,7 @@ impl Poller {
         remote
     }
 
-    /// Its resources, as the aggregated document has them.
+    /// Fetches its resources, in the form of the aggregated discovery document.
     async fn resources(&self, server: &Server) -> Result<Value, String> {
         let root = if server.group.is_empty() { "/api" } else { "/apis" };
         let all = self.get(server, root, &[(ACCEPT, AGGREGATED)], TIMEOUT[0]).await?;
@@ -173,7 +173,7 @@ impl Poller {
         Ok(json!({"resources": entries::converted(&list)}))
     }
 
-    /// Where its OpenAPI document is.
+    /// Fetches the location of its OpenAPI document.
     async fn document(&self, server: &Server, remote: &mut Remote) {
         if let Ok(index) = self.get(server, "/openapi/v3", &[(ACCEPT, "application/json")], TIMEOUT[0]).await
             && !index.status().is_server_error()
@@ -185,7 +185,7 @@ impl Poller {
         }
     }
 
-    /// What its Swagger document says.
+    /// Fetches its Swagger document.
     async fn specification(&self, server: &Server, remote: &mut Remote) {
         let headers = [(ACCEPT, "application/json"), (IF_NONE_MATCH, remote.etag.as_str())];
         let headers = if remote.etag.is_empty() { &headers[..1] } else { &headers[..] };
@@ -217,7 +217,7 @@ impl BootstrapController for RemoteDocuments {
 
     async fn run(&self) -> Result<(), Status> {
         let mut round = self.round.lock().await;
-        // Who takes longer is heard in one of the next rounds.
+        // Slower responses are picked up in a later round.
         let patience = if std::mem::replace(&mut round.later, true) { self.rhythm() } else { FIRST };
         let until = Instant::now() + patience;
         self.publish(None);
@@ -236,7 +236,7 @@ impl BootstrapController for RemoteDocuments {
                     asked.until = Instant::now() + if remote.fresh { AGAIN[0] } else { AGAIN[1] };
                     self.publish(Some(remote));
                 }
-                // Its APIService is gone, or says something else now.
+                // Its APIService was deleted or has changed.
                 _ => {}
             }
         }
@@ -269,7 +269,7 @@ mod tests {
     #[tokio::test]
     async fn each_server_is_asked_for_itself() {
         let listen = || TcpListener::bind("127.0.0.1:0").unwrap();
-        // One that takes connections and says nothing, and one that is not there.
+        // One server accepts connections but never responds, and the other is not listening.
         let silent = listen();
         let (silent_port, gone_port) = (silent.local_addr().unwrap().port(), listen().local_addr().unwrap().port());
         let reader = Objects::of([
@@ -287,7 +287,7 @@ mod tests {
         reader.put(api_service("silent.example.com", silent_port, 1));
         controller.run().await.unwrap();
         assert_eq!(controller.round.lock().await.asking.len(), 1);
-        // A change is heard of while another server is still waited for, and that one is not asked twice.
+        // A change is picked up while another poll is pending, and that server is not polled twice.
         reader.put(api_service("gone.example.com", gone_port, 2));
         controller.run().await.unwrap();
         assert_eq!((priority("gone.example.com"), priority("silent.example.com")), (Some(2), None));

@@ -20,10 +20,10 @@ use crate::allocator::{self, Allocator, MANAGED_BY, MANAGER};
 use crate::contract::{Context, Objects, Stored};
 use crate::error::Error;
 
-/// How old a record without a Service must be before it goes: its Service may be on the way to the cache.
+/// The minimum age of an orphaned record before it is deleted, since its Service may not be cached yet.
 const GRACE_SECONDS: i64 = 60;
 
-/// The duty.
+/// The controller that repairs allocation records.
 pub(crate) struct Repair {
     objects: Arc<dyn Objects>,
     allocator: Arc<Allocator>,
@@ -32,7 +32,7 @@ pub(crate) struct Repair {
 }
 
 impl Repair {
-    /// Keeps records and Services together.
+    /// Creates the controller, which keeps the records consistent with Services.
     pub(crate) fn new(around: &Surroundings, allocator: &Arc<Allocator>) -> Result<Self, Error> {
         Ok(Self {
             objects: around.objects.clone(),
@@ -42,8 +42,8 @@ impl Repair {
         })
     }
 
-    /// Makes the records that lack, and removes those that nobody holds. `held` are the records that there should be, by
-    /// name; `records` were read before it was made, so that none is younger than what it is compared with.
+    /// Creates missing records and deletes orphaned ones. `held` are the expected records by name. `records` were read
+    /// before `held` was built, so that none is newer than what it is compared with.
     async fn mend(
         &self,
         kind: &Arc<Kind>,
@@ -86,7 +86,7 @@ impl BootstrapController for Repair {
     async fn run(&self) -> Result<(), Status> {
         let reader = self.objects.reader();
         if !reader.synced() {
-            // All that is recorded would look as if nobody held it.
+            // Every record would appear to be orphaned.
             return Err(Status::service_unavailable("the watch cache is not filled yet"));
         }
         let reservations = self.allocator.reservations();

@@ -22,10 +22,10 @@ use crate::error::Error;
 
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
-/// The duty's health check.
+/// The controller's health check.
 pub(crate) const CHECK: &str = "poststarthook/rbac/bootstrap-roles";
 
-/// The duty.
+/// The controller that maintains the default roles and bindings.
 pub(crate) struct Roles {
     objects: Arc<dyn Objects>,
     cluster_roles: Arc<Kind>,
@@ -37,7 +37,7 @@ pub(crate) struct Roles {
 }
 
 impl Roles {
-    /// Keeps roles and bindings up.
+    /// Creates the controller.
     pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
         Ok(Self {
             objects: around.objects.clone(),
@@ -49,7 +49,7 @@ impl Roles {
         })
     }
 
-    /// Removes a default binding that gives another role.
+    /// Deletes a default binding that refers to the wrong role.
     async fn replace_wrong_binding(&self, kind: &Arc<Kind>, wanted: &Value) -> Result<(), Status> {
         let (namespace, name) = (meta::namespace(wanted), meta::name(wanted));
         let Some(stored) = self.objects.reader().get(kind, namespace, name) else { return Ok(()) };

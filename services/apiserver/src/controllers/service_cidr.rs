@@ -17,7 +17,7 @@ use crate::error::Error;
 
 const NAME: &str = "kubernetes";
 
-/// The duty.
+/// The controller that maintains the default ServiceCIDR.
 pub(crate) struct ServiceCidr {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,

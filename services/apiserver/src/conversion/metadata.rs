@@ -6,8 +6,8 @@ use trireme_machinery::codec::json::kind_of;
 use trireme_machinery::path::Path;
 use trireme_machinery::{field, meta};
 
-/// Whether a converted object is the same object in the version that was asked for. The error tells first what is invalid, as if the
-/// object had been the only one: upstream asks for each by itself.
+/// Checks that a converted object is the same object in the requested version. The error starts with what is invalid,
+/// worded as if this were the only object, because upstream converts each one separately.
 pub(super) fn check(original: &Value, converted: &Value, api_version: &str) -> Result<(), String> {
     let found = meta::api_version(converted);
     if found != api_version {
@@ -26,7 +26,7 @@ pub(super) fn check(original: &Value, converted: &Value, api_version: &str) -> R
     same("UID", meta::uid(original), meta::uid(converted))
 }
 
-/// The converted object with the metadata that it had, but for labels and annotations.
+/// Restores the converted object's original metadata, except for labels and annotations.
 pub(super) fn restore(original: &Value, mut converted: Value) -> Result<Value, String> {
     let answered = match converted.get_mut("metadata").map(Value::take) {
         Some(Value::Object(answered)) => answered,
@@ -71,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    /// The cases of upstream's `TestRestoreObjectMeta` that matter, and its words.
+    /// The relevant cases of upstream's `TestRestoreObjectMeta`, with its messages.
     #[test]
     fn only_labels_and_annotations_change() {
         let original = json!({"metadata": {"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"l": "1"}, "annotations": {"a": "1"}}});

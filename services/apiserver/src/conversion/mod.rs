@@ -22,7 +22,7 @@ pub(crate) fn is_by_webhook(kind: &Kind) -> bool {
     kind.custom.as_ref().is_some_and(|custom| custom.conversion.is_some())
 }
 
-/// An object of the version that is stored, in the version of `to`, where that needs nobody else.
+/// Converts an object from the storage version to the version of `to`, where that needs no webhook.
 #[must_use]
 pub(crate) fn downgraded(to: &Kind, object: Value) -> Value {
     let mut object = to.hooks.downgrade(object);
@@ -30,11 +30,11 @@ pub(crate) fn downgraded(to: &Kind, object: Value) -> Value {
     if to.custom.is_some() { pruned(to, object) } else { object }
 }
 
-/// Without what the version has no fields for.
+/// Drops the fields that the version does not have.
 fn pruned(kind: &Kind, object: Value) -> Value {
     match kind.decode(object.clone(), Strictness::Ignore) {
         Ok((object, _)) => object,
-        // Of another schema's making; validation will say what is wrong.
+        // The object was written under another schema. Validation reports the problem.
         Err(_) => object,
     }
 }
@@ -48,13 +48,13 @@ pub(crate) struct Converter {
 // === impl Converter ===
 
 impl Converter {
-    /// Converts what webhooks convert by these.
+    /// Creates a converter that calls webhooks through these clients.
     #[must_use]
     pub(crate) fn new(clients: Clients) -> Self {
         Self { clients }
     }
 
-    /// An object of `from` in the version of `to`.
+    /// Converts an object from the version of `from` to that of `to`.
     pub(crate) async fn convert(&self, from: &Kind, to: &Kind, object: Value) -> Result<Value, Status> {
         if from.api_version() == to.api_version() {
             return Ok(object);
@@ -66,7 +66,7 @@ impl Converter {
         converted.pop().ok_or_else(|| Status::internal("a conversion of nothing"))
     }
 
-    /// Custom resources, each in the version that it names, in that of `to`. All go in one question.
+    /// Converts custom resources from their declared versions to that of `to`, in one webhook request.
     pub(crate) async fn by_webhook(&self, to: &Kind, mut objects: Vec<Value>) -> Result<Vec<Value>, Status> {
         let api_version = to.api_version();
         let other: Vec<usize> =
@@ -79,7 +79,7 @@ impl Converter {
         let asked: Vec<&Value> = other.iter().map(|at| &objects[*at]).collect();
         let question = review::Question::new(&conversion.review_versions, &api_version, &asked)
             .ok_or_else(|| Status::failure(500, Reason::Unknown, "no supported conversion review versions"))?;
-        // What is read outside of any trace begins none here.
+        // A read outside any trace does not start one here.
         let span = match trireme_telemetry::current() {
             Some(_) => trireme_telemetry::span("conversion.webhook")
                 .kind(trireme_telemetry::Kind::Client)

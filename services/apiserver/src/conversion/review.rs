@@ -10,17 +10,17 @@ use crate::webhooks::review::{Review, check_uid};
 
 const GROUP: &str = "apiextensions.k8s.io";
 const KIND: &str = "ConversionReview";
-/// The versions of it that we speak.
+/// The supported ConversionReview versions.
 const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
-/// What a webhook is asked.
+/// A request to a conversion webhook.
 pub(super) struct Question {
     uid: String,
     version: &'static str,
     pub(super) body: Bytes,
 }
 
-/// What a webhook answers.
+/// A conversion webhook's response.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Response {
@@ -38,7 +38,8 @@ struct Outcome {
 // === impl Question ===
 
 impl Question {
-    /// Asks for objects in a version; None if the webhook understands no review of ours.
+    /// Builds a request for objects in a version. Returns `None` if the webhook supports none of this server's review
+    /// versions.
     pub(super) fn new(understood: &[String], api_version: &str, objects: &[&Value]) -> Option<Self> {
         let version = understood.iter().find_map(|known| VERSIONS.into_iter().find(|version| version == known))?;
         let uid = Uuid::new_v4().to_string();
@@ -50,9 +51,9 @@ impl Question {
         Some(Self { uid, version, body: review.to_string().into() })
     }
 
-    /// The objects of the answer, or why it is none.
+    /// Validates the response and returns its objects.
     pub(super) fn verify(&self, review: Review<Response>) -> Result<Vec<Value>, String> {
-        // The older version did not ask for this.
+        // The older version did not require these checks.
         let strict = self.version == "v1";
         if strict {
             review.check_kind(&GroupVersionKind::new(GROUP, self.version, KIND))?;
@@ -103,7 +104,7 @@ mod tests {
         let refused = told(&question, outcome(json!({}))).unwrap_err();
         assert_eq!(refused, "response.result.status was '', not 'Success'");
         assert_eq!(told(&question, outcome(json!({"status": "Success"}))).unwrap(), [json!(1)]);
-        // The older review is taken without its kind and its uid.
+        // The older review version is accepted without a kind or uid.
         let question = ask(&["v1beta1"]).unwrap();
         let answer = json!({"response": {"result": {"status": "Success"}, "convertedObjects": [2]}});
         assert_eq!(told(&question, answer).unwrap(), [json!(2)]);

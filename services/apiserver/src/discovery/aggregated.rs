@@ -39,7 +39,7 @@ fn response_kind(group: &str, version: &str, kind: &str) -> Value {
 fn resource(kind: &Kind) -> Value {
     let mut entry = json!({
         "resource": kind.plural,
-        // Group and version are those of the document.
+        // The group and version are implied by the document.
         "responseKind": response_kind("", "", &kind.kind),
         "scope": if kind.namespaced { "Namespaced" } else { "Cluster" },
         "singularResource": kind.singular,

@@ -11,11 +11,11 @@ use crate::openapi::Remotes;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Group {
     pub(super) name: String,
-    /// The preferred one first.
+    /// The preferred version comes first.
     pub(super) versions: Vec<String>,
 }
 
-/// The groups of a registry and of other servers.
+/// The groups of a registry and of aggregated servers.
 pub(super) fn served(registry: &Registry, remotes: &Remotes) -> Vec<Group> {
     let mut known: Vec<(&str, &str, (i64, i64))> = Vec::new();
     for remote in remotes.iter() {

@@ -10,7 +10,7 @@ use crate::cache::Cache;
 use crate::contract::{Documents, Page, Request};
 use crate::openapi::Remotes;
 
-/// Makes the documents anew whenever definitions have changed the kinds, or other servers say something else of theirs.
+/// Rebuilds the documents whenever CRDs change the kinds, or an aggregated server's discovery changes.
 pub(crate) struct Latest {
     cache: Cache,
     remotes: Arc<ArcSwap<Remotes>>,
@@ -26,7 +26,7 @@ struct Made {
 // === impl Latest ===
 
 impl Latest {
-    /// The documents of the kinds that `cache` knows and of other servers; `address` as in [`Discovery::new`].
+    /// Serves the documents for the kinds in `cache` and for aggregated servers. `address` is as in [`Discovery::new`].
     #[must_use]
     pub(crate) fn new(cache: Cache, remotes: Arc<ArcSwap<Remotes>>, address: &str) -> Self {
         let made = ArcSwap::from_pointee(Made::new(cache.kinds(), remotes.load_full(), address));

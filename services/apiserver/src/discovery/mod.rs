@@ -53,7 +53,7 @@ impl Document {
         Self { body, etag }
     }
 
-    /// The document in another format than JSON, which few ask for.
+    /// Encodes the document in a format other than JSON, which is rarely requested.
     fn in_form(&self, form: &Form) -> Bytes {
         match form.format {
             Format::Json => self.body.clone(),
@@ -62,11 +62,12 @@ impl Document {
     }
 }
 
-/// What the media type of everything in one document has besides.
+/// The media type parameters of aggregated discovery.
 const AGGREGATED: &str = ";g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 impl Discovery {
-    /// The documents of `registry` and of other servers; `address` is where clients outside of every named range reach this one.
+    /// Builds the documents for `registry` and for aggregated servers. `address` is where clients outside every named
+    /// range reach this server.
     #[must_use]
     pub(crate) fn new(registry: &Registry, remotes: &Remotes, address: &str) -> Self {
         let mut documents = HashMap::new();
@@ -79,7 +80,7 @@ impl Discovery {
             if !group.name.is_empty() {
                 put(format!("/apis/{}", group.name), &legacy::group(&group, true));
             }
-            // What is behind the path of another server's version, it says itself.
+            // An aggregated server serves the documents of its own versions.
             for version in group.versions.iter().filter(|version| remotes.get(&group.name, version).is_none()) {
                 put(gvk::path(&group.name, version), &legacy::resources(registry, &group.name, version));
             }
@@ -106,7 +107,7 @@ impl Discovery {
         if let Some((list, format)) = aggregated.zip(accept::aggregated(&request.accept)) {
             return Some(answer(list, &Form { format, ..Form::default() }, AGGREGATED, none_match, true));
         }
-        // These two are no API objects.
+        // These two are not API objects.
         let is_json = matches!(path, "/" | "/version");
         Some(match if is_json { Some(Form::default()) } else { accept::plain(&request.accept) } {
             Some(form) => answer(document, &form, "", none_match, aggregated.is_some()),
@@ -130,7 +131,8 @@ fn answer(document: &Document, form: &Form, parameters: &str, none_match: Option
     Page::Raw(RawAnswer { code, content_type, headers, body: Body::Full(body) })
 }
 
-/// Kinds that upstream still stores in an older version, whose hash clients know. We store them as v1, which upstream reads.
+/// Kinds that upstream still stores in an older version, whose hash clients know. Trireme stores them as v1, which
+/// upstream can read.
 const STORED_AS: [(&str, &str, &str); 5] = [
     ("apiextensions.k8s.io", "customresourcedefinitions", "v1beta1"),
     ("certificates.k8s.io", "clustertrustbundles", "v1beta1"),
@@ -139,7 +141,7 @@ const STORED_AS: [(&str, &str, &str); 5] = [
     ("storagemigration.k8s.io", "storageversionmigrations", "v1beta1"),
 ];
 
-/// The hash by which clients see that objects of a kind are stored in the same version.
+/// The hash that lets clients detect a change of a kind's storage version.
 fn storage_version_hash(kind: &Kind) -> String {
     let (group, version) = gvk::split_api_version(&kind.storage_version);
     let stored = STORED_AS.iter().find(|(g, plural, _)| *g == group && *plural == kind.plural);

@@ -18,8 +18,8 @@ const AFTER: [&str; 8] = [
     "/version",
 ];
 
-/// The health checks that upstream publishes behind `poststarthook/`. The pages themselves answer for those whose work is
-/// done here ([`crate::checks`] and the duties).
+/// The health checks that upstream publishes under `poststarthook/`. The health endpoints themselves serve those that
+/// are implemented here ([`crate::checks`] and the bootstrap controllers).
 const HEALTH_CHECKS: [&str; 30] = [
     "start-apiserver-admission-initializer",
     "generic-apiserver-start-informers",

@@ -17,7 +17,7 @@ fn first_difference(path: &str, want: &Value, got: &Value) -> Option<String> {
 #[ignore = "needs TRIREME_GOLDEN"]
 fn documents_are_upstreams() {
     let folder = trireme_testkit::golden().expect("TRIREME_GOLDEN is not set");
-    // Not all are recorded.
+    // Not every document has a golden file.
     let golden = |name: &str| -> Option<Value> {
         let text = std::fs::read(folder.join("documents").join(name)).ok()?;
         Some(serde_json::from_slice(&text).unwrap())
@@ -76,7 +76,7 @@ fn accept_chooses_the_form() {
     ] {
         let (content_type, body) = ask(path, accept);
         assert_eq!(content_type, accept);
-        // What is written says what the JSON form says.
+        // The encoded document has the same content as the JSON form.
         let message = trireme_machinery::codec::protobuf::open(&body).unwrap();
         assert_eq!(message.kind, kind);
         let ty = Registry::builtin().type_of(&message.api_version, kind).unwrap();

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 use trireme_machinery::meta;
 
-/// Their group.
+/// The API group of flow control objects.
 pub(crate) const GROUP: &str = "flowcontrol.apiserver.k8s.io";
-/// Whether a suggestion is kept up.
+/// The annotation that says whether a suggested object is updated automatically.
 pub(crate) const AUTOUPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 const MANDATORY: [&str; 2] = ["exempt", "catch-all"];
 
@@ -20,7 +20,7 @@ const LEVELS: [(&str, i64, i64, i64, i64); 6] = [
 ];
 const QUEUE_LENGTH: i64 = 50;
 
-/// A schema: name, level, precedence, what tells flows apart, subjects, rules.
+/// A schema: name, level, precedence, distinguisher method, subjects, rules.
 type Schema = (&'static str, &'static str, i64, &'static str, &'static [&'static str], Rules);
 const SCHEMAS: [Schema; 11] = [
     ("exempt", "exempt", 1, "", &["g:system:masters"], Rules::Everything),
@@ -74,17 +74,17 @@ enum Rules {
     NodeStatus,
 }
 
-/// The levels that there are even if there is no object.
+/// The mandatory levels, which exist even without an object.
 pub(crate) fn mandatory_levels() -> Vec<Value> {
     levels().into_iter().filter(is_mandatory).collect()
 }
 
-/// The schemas that there are even if there is no object.
+/// The mandatory schemas, which exist even without an object.
 pub(crate) fn mandatory_schemas() -> Vec<Value> {
     schemas().into_iter().filter(is_mandatory).collect()
 }
 
-/// Whether a level or schema of this name has to be as it is here.
+/// Whether a level or schema is mandatory, and so must match its definition here.
 pub(crate) fn is_mandatory(object: &Value) -> bool {
     MANDATORY.contains(&meta::name(object))
 }

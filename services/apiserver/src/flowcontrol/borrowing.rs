@@ -1,38 +1,38 @@
 //! Lends the seats of idle priority levels to busy ones.
 
-/// A target is never less: every level gets a part of what is over.
+/// The minimum target, so that every level gets a share of the surplus.
 const LEAST_TARGET: f64 = 0.001;
-/// Differences of this size are none.
+/// The tolerance for floating-point comparisons.
 const SLACK: f64 = 1e-7;
 
-/// What a level asks for.
+/// A level's bounds and target.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Claim {
-    /// It gets at least this.
+    /// The lower bound.
     pub(super) least: f64,
-    /// It gets at most this.
+    /// The upper bound.
     pub(super) most: f64,
-    /// Seats are given in proportion to this.
+    /// Seats are allocated in proportion to this.
     pub(super) target: f64,
 }
 
 // === impl Claim ===
 
 impl Claim {
-    /// What it gets when everybody gets this part of his target.
+    /// The level's allocation when every level gets this fraction of its target.
     fn at(&self, part: f64) -> f64 {
         (part * self.target.max(LEAST_TARGET)).min(self.most).max(self.least)
     }
 
-    /// The parts from which on it gets more than the least, and no more than the most.
+    /// The fractions at which the allocation leaves its lower bound and reaches its upper bound.
     fn bends(&self) -> [f64; 2] {
         let target = self.target.max(LEAST_TARGET);
         [self.least / target, self.most / target]
     }
 }
 
-/// Divides `total` seats, and says which part of its target each gets that runs into none of its bounds. None where the
-/// bounds leave no way.
+/// Divides `total` seats, and also returns the fraction of its target that each unconstrained level gets. Returns
+/// `None` if the bounds cannot be satisfied.
 pub(super) fn divide(total: f64, claims: &[Claim]) -> Option<(Vec<f64>, f64)> {
     let sum = |part: f64| claims.iter().map(|claim| claim.at(part)).sum::<f64>();
     let mut bends: Vec<f64> = claims.iter().flat_map(Claim::bends).collect();
@@ -41,7 +41,7 @@ pub(super) fn divide(total: f64, claims: &[Claim]) -> Option<(Vec<f64>, f64)> {
     if sum(first) > total + SLACK || sum(last) < total - SLACK {
         return None;
     }
-    // Between two bends the sum is a straight line.
+    // The sum is linear between two breakpoints.
     let mut part = first;
     for next in bends {
         let (low, high) = (sum(part), sum(next));
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// What upstream's allocation promises of its answer.
+        /// The guarantees of upstream's allocation algorithm.
         #[test]
         fn everybody_gets_his_part_within_his_bounds(
             claims in proptest::collection::vec((0.0..4.0f64, 0.0..2.0f64, 0.0..3.0f64), 1..9),

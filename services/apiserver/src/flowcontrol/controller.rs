@@ -24,29 +24,29 @@ use crate::error::Error;
 use crate::required_kinds;
 use crate::storage::keys;
 
-/// How often seats are moved.
+/// How often seats are reallocated.
 const RHYTHM: Duration = Duration::from_secs(10);
-/// How long the cache may take to publish what it has told.
+/// How long the cache may take to publish an event that it has dispatched.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// What the actor is called where it writes.
+/// The name under which the controller writes.
 const NAME: &str = "priority-and-fairness-config-consumer";
 
-/// The actor.
+/// The priority and fairness configuration controller.
 pub(crate) struct Controller {
     control: FlowControl,
     levels: Levels,
     hasher: RandomState,
-    /// Whether a FlowSchema could not be told.
+    /// Whether a FlowSchema status update failed.
     behind: bool,
 }
 
-/// What it reads and writes.
+/// The controller's access to objects.
 struct World {
     objects: Arc<dyn Objects>,
     reader: CacheReader,
 }
 
-/// The kinds of the objects.
+/// The kinds of the configuration objects.
 struct Kinds {
     levels: Arc<Kind>,
     schemas: Arc<Kind>,
@@ -55,8 +55,9 @@ struct Kinds {
 // === impl Keeper ===
 
 impl Controller {
-    /// Priority and fairness over this many seats, and its actor. Before the actor runs there are the two levels that there always
-    /// are: one that is never held up, and one for everybody else. Called within the runtime that lives as long as the server.
+    /// Creates priority and fairness for this many seats, and its controller. Until the controller runs, only the two
+    /// mandatory levels exist: exempt and catch-all. Must be called within the runtime that lives as long as the
+    /// server.
     pub(crate) fn new(seats: usize) -> (FlowControl, Self) {
         let control = FlowControl::new(Vec::new());
         let levels = Levels::new(seats);
@@ -65,7 +66,7 @@ impl Controller {
         (control, keeper)
     }
 
-    /// Works until the cache stops.
+    /// Runs until the cache stops.
     pub(crate) async fn run(mut self, objects: Arc<dyn Objects>, reader: CacheReader) {
         if let Err(error) = self.follow(&World { objects, reader }).await {
             tracing::debug!(%error, "the priority and fairness controller stopped");
@@ -76,7 +77,7 @@ impl Controller {
         if world.reader.cache.heads().wait_for(|head| head.synced).await.is_err() {
             return Err(Error::Stopped("the watch cache"));
         }
-        // Whether they are served or not.
+        // Use the built-in kinds, whether or not they are served.
         let kind = |plural: &str| required_kinds::kind(Registry::builtin(), GROUP, plural);
         let kinds = Kinds { levels: kind("prioritylevelconfigurations")?, schemas: kind("flowschemas")? };
         let mut rhythm = interval(RHYTHM);
@@ -98,7 +99,7 @@ impl Controller {
                         continue;
                     }
                 };
-                // The watch is over: there is another one to be had.
+                // The watch ended, so subscribe again.
                 let Some(Dispatch::Event(_, event)) = told else { break };
                 let mut revision = event.revision;
                 for events in [&mut levels.events, &mut schemas.events] {
@@ -112,7 +113,7 @@ impl Controller {
         }
     }
 
-    /// Takes the objects as they are now, and tells the FlowSchemas what is to be told.
+    /// Applies the current objects and updates the status of the FlowSchemas.
     async fn digest(&mut self, world: &World, kinds: &Kinds) {
         let levels = world.reader.list(&kinds.levels, None);
         let levels: Vec<Object<LevelSpec>> = levels.iter().filter_map(|stored| Object::read(stored)).collect();
@@ -133,7 +134,7 @@ impl Controller {
         }
     }
 
-    /// These are the levels and schemas now, beside those that there always are.
+    /// Replaces the levels and schemas, adding the mandatory ones.
     fn set(&mut self, mut levels: Vec<Object<LevelSpec>>, mut schemas: Vec<Object<SchemaSpec>>) {
         for level in mandatory_levels().iter().filter_map(Object::of) {
             if levels.iter().all(|other| other.name != level.name) {
@@ -168,13 +169,13 @@ impl Controller {
     }
 }
 
-/// What happens to the objects of a kind from now on.
+/// Subscribes to future events for a kind.
 async fn subscribe(world: &World, kind: &Kind) -> Result<Subscription, Error> {
     let all = Arc::new(Selection::all(keys::key(&world.reader.root, &kind.storage, "", "")));
     world.reader.cache.subscribe(&kind.storage, all, Begin::Now).await?.map_err(|_| Error::Compacted)
 }
 
-/// Says in a FlowSchema's status whether its level is there, if it does not say so already.
+/// Records in a FlowSchema's status whether its level exists, unless that is already up to date.
 async fn tell(world: &World, kind: &Arc<Kind>, stored: &Stored, level: &str, there: bool) -> Result<(), Status> {
     let context = Context::internal(NAME);
     let now = time::format(context.now);
@@ -192,7 +193,7 @@ async fn tell(world: &World, kind: &Arc<Kind>, stored: &Stored, level: &str, the
     }
 }
 
-/// Answers whether anything had to be changed.
+/// Returns whether anything changed.
 fn settle(schema: &mut Value, level: &str, there: bool, now: &str) -> bool {
     let (reason, how) = if there { ("Found", "and it exists") } else { ("NotFound", "but there is no such object") };
     let message = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {how}");
@@ -217,7 +218,7 @@ mod tests {
         };
         assert_eq!(schema(&["system:masters", "system:authenticated"]).name, "exempt");
         assert_eq!(schema(&["system:authenticated"]).name, "catch-all");
-        // Who is in no group either.
+        // A user without any group matches too.
         assert_eq!(schema(&[]).name, "catch-all");
         assert_eq!(keeper.levels.get("catch-all").unwrap().nominal, 600);
         assert!(!control.is_digested());

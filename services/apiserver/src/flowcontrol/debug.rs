@@ -13,7 +13,7 @@ use super::queue::{Cost, Queue, Work};
 use crate::contract::{Body, Documents, Page, RawAnswer, Request, RequestInfo};
 
 const PLACE: &str = "/debug/api_priority_and_fairness/";
-/// The narrowest column, with the space behind it.
+/// The minimum column width, including padding.
 const NARROWEST: usize = 8;
 
 const LEVELS: [&str; 10] = [
@@ -51,22 +51,22 @@ const REQUESTS: [&str; 10] = [
     "AdditionalLatency",
     "StartTime",
 ];
-/// What is told with `includeRequestDetails`.
+/// The extra columns for `includeRequestDetails`.
 const DETAILS: [&str; 8] =
     ["UserName", "Verb", "APIPath", "Namespace", "Name", "APIVersion", "Resource", "SubResource"];
-/// When a request began that still waits.
+/// The start time shown for a request that is still waiting.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 type Row = Vec<String>;
 
-/// A priority level that there is, or was and still has requests.
+/// A priority level that exists, or was removed and still has requests.
 pub(super) struct Shown {
     pub(super) level: Arc<Level>,
-    /// Whether it goes when its last request is done.
+    /// Whether it is removed when its last request finishes.
     pub(super) leaves: bool,
 }
 
-/// The pages.
+/// The debug endpoints.
 pub(crate) struct Pages(pub(crate) FlowControl);
 
 impl Documents for Pages {
@@ -151,7 +151,7 @@ fn requests(Shown { level, .. }: &Shown, details: bool) -> Vec<Row> {
     })
 }
 
-/// Seats times seconds, as upstream writes them.
+/// Seat-seconds in upstream's format.
 fn seat_seconds(work: Work) -> String {
     /// Upstream counts in steps of ten nanoseconds.
     const STEPS: Work = 100_000_000;
@@ -170,7 +170,7 @@ fn page(header: &[&str], rows: Vec<Row>) -> Page {
     })
 }
 
-/// Cells with commas between them, in columns.
+/// Formats comma-separated cells in aligned columns.
 fn table(rows: &[Row]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
     let width = |column: usize| {
@@ -251,7 +251,7 @@ mod tests {
         );
     }
 
-    /// What Go's tabwriter makes of it.
+    /// The output of Go's tabwriter.
     #[test]
     fn columns_are_as_wide_as_they_must_be() {
         let rows = [["Name", "Much longer", "Last"], ["a", "b", "c"]].map(|row| row.map(str::to_owned).to_vec());

@@ -2,10 +2,10 @@
 //!
 //! Two flows rarely have the same hand, so a flow that fills its queues leaves the others at least one.
 
-/// The largest hand: with more cards the hash would not tell hands apart any more, which validation refuses.
+/// The maximum hand size. With more cards the hash could not distinguish all hands, so validation rejects it.
 const LARGEST: usize = 15;
 
-/// How queues are dealt.
+/// Shuffle sharding of flows over queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Deck {
     size: usize,
@@ -28,12 +28,12 @@ impl Deck {
         Self { size, hand: hand.clamp(1, size.min(LARGEST)) }
     }
 
-    /// How many queues there are.
+    /// The number of queues.
     pub(super) fn size(self) -> usize {
         self.size
     }
 
-    /// The hand that a hash stands for: as many different queues as a hand has, each set of them as likely as any other.
+    /// The hand for a hash: distinct queues, with every set of them equally likely.
     pub(super) fn deal(self, mut hash: u64) -> Hand {
         let mut rests = [0; LARGEST];
         for (dealt, rest) in rests.iter_mut().enumerate().take(self.hand) {
@@ -43,7 +43,7 @@ impl Deck {
         }
         let mut cards = rests;
         for (dealt, card) in cards.iter_mut().enumerate().take(self.hand) {
-            // A rest counts only the cards that were left.
+            // Each remainder indexes only the cards that were not yet dealt.
             for before in rests[..dealt].iter().rev() {
                 *card += usize::from(*card >= *before);
             }
@@ -55,7 +55,7 @@ impl Deck {
 // === impl Hand ===
 
 impl Hand {
-    /// The queues, beginning with the one at `first` (counted round).
+    /// The queues, starting at index `first` and wrapping around.
     pub(super) fn from(&self, first: usize) -> impl Iterator<Item = usize> {
         (0..self.len).map(move |step| self.cards[(first + step) % self.len])
     }
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn every_hand_is_as_likely() {
-        // Each order of 3 out of 20 cards once: each of the 1140 sets comes 6 times.
+        // Deal every ordering of 3 out of 20 cards once, so each of the 1140 sets appears 6 times.
         let deck = Deck::new(20, 3);
         let mut seen: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
         for hash in 0..20 * 19 * 18 {

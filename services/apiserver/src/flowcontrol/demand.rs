@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-/// How much of the smoothed demand stays from one period to the next: half of it after five minutes.
+/// The fraction of the smoothed demand retained per period, which gives a half-life of five minutes.
 const SMOOTHING: f64 = 0.977;
 
-/// Seats over time, as their mean and spread need it.
+/// Integrates seat demand over time, for its mean and standard deviation.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Demand {
     since: Duration,
@@ -26,20 +26,20 @@ pub(super) struct Period {
     pub(super) deviation: f64,
 }
 
-/// What is kept from period to period.
+/// The state carried from one period to the next.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Smoothed {
     pub(super) most: usize,
     pub(super) mean: f64,
     pub(super) deviation: f64,
-    /// Follows the demand up at once and down slowly.
+    /// Rises with the demand immediately and decays slowly.
     pub(super) smoothed: f64,
 }
 
 // === impl Demand ===
 
 impl Demand {
-    /// From `now` on this many seats are wanted.
+    /// Sets the demand from `now` on.
     pub(super) fn set(&mut self, now: Duration, seats: usize) {
         self.pass(now);
         self.seats = seats as f64;
@@ -92,7 +92,7 @@ mod tests {
         let period = demand.end(at(4));
         assert_eq!((period.most, period.mean), (6.0, 3.0));
         assert!((period.deviation - 3f64.sqrt()).abs() < 1e-9, "{period:?}");
-        // The next begins with what is wanted still.
+        // The next period starts with the current demand.
         assert_eq!(demand.end(at(5)), Period { lasted: true, most: 6.0, mean: 6.0, deviation: 0.0 });
         assert!(!demand.end(at(5)).lasted);
     }

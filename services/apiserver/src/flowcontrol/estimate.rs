@@ -6,27 +6,27 @@ use super::queue::Cost;
 use crate::contract::Request;
 use crate::input::options::flag;
 
-/// Seats that a list takes at most, and a write.
+/// The maximum seats for a list and for a write.
 const MOST_OF_LIST: usize = 100;
 const MOST_OF_WRITE: usize = 10;
-/// A seat of a list is for so many bytes. What the cache answers is sent piece by piece: no more than this is held at once.
+/// The bytes per seat of a list, and the most bytes held at once by a response that is streamed from the cache.
 const BYTES_A_SEAT: usize = 100_000;
 const BYTES_AT_ONCE: usize = 1_000_000;
-/// So many watchers take a seat for so long, each time they are told something.
+/// Notifying this many watchers of an event takes one seat for this long.
 const WATCHERS_A_SEAT: usize = 10;
 const TELLING: Duration = Duration::from_millis(5);
 
-/// What is stored of a resource.
+/// Storage statistics of a resource.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stock {
-    /// How many objects.
+    /// The number of objects.
     pub(super) objects: usize,
-    /// How large they are together.
+    /// Their total size.
     pub(super) bytes: usize,
 }
 
-/// What a request costs where none may have more than `most` seats (None: no level's limit). `stock` answers nothing for a
-/// resource that there is not.
+/// A request's cost, capped at `most` seats (`None`: the level sets no limit). `stock` returns `None` for an unknown
+/// resource.
 pub(super) fn cost(
     request: &Request,
     most: Option<usize>,
@@ -38,7 +38,7 @@ pub(super) fn cost(
     match info.verb.as_str() {
         "list" | "watch" => list(request, at_most(MOST_OF_LIST), stock),
         "create" | "update" | "patch" | "delete" if info.is_resource => {
-            // Nobody watches tokens.
+            // Tokens cannot be watched.
             let token = info.resource == "serviceaccounts" && info.subresource == "token";
             if token { Cost::seats(1) } else { write(watchers(), at_most(MOST_OF_WRITE)) }
         }
@@ -81,7 +81,7 @@ fn list(request: &Request, most: usize, stock: impl FnOnce() -> Option<Stock>) -
     Cost::seats(bytes.div_ceil(BYTES_A_SEAT).clamp(1, most.max(1)))
 }
 
-/// The watchers' work takes so many seats after the answer; on fewer it takes longer.
+/// Notifying watchers takes extra seats after the response. With fewer seats it takes longer.
 fn write(watchers: usize, most: usize) -> Cost {
     if watchers < WATCHERS_A_SEAT {
         return Cost::seats(1);
@@ -105,7 +105,8 @@ mod tests {
         request
     }
 
-    /// Upstream's table: query, objects, their size, the most seats, seats. Reads without a revision are the cache's here.
+    /// Upstream's table: query, objects, their size, maximum seats, seats. Here reads without a revision are served
+    /// from the cache.
     #[test]
     fn lists_cost_what_they_hold_in_memory() {
         for (query, objects, size, most, seats) in [
@@ -138,7 +139,7 @@ mod tests {
         assert_eq!(unknown, Cost::seats(1));
     }
 
-    /// Upstream's table: watchers, the most seats, seats and milliseconds after the answer.
+    /// Upstream's table: watchers, maximum seats, and seats and milliseconds after the response.
     #[test]
     fn writes_cost_their_watchers() {
         let foos = "/apis/foo.bar/v1/foos";

@@ -16,44 +16,44 @@ use super::queues::{Arrival, Queues, Rule, Seat, Ticket, Waiter};
 use super::retry::Retry;
 use crate::contract::RequestInfo;
 
-/// The queues and seats of a priority level, whatever its object says now.
+/// The queues and seats of a priority level, which survive changes to its object.
 pub(super) struct Level {
     /// Its object's name.
     pub(super) name: String,
     counted: Counted,
-    /// How long those should stay away who were refused.
+    /// Computes Retry-After for rejected requests.
     retry: Retry,
     state: Mutex<State>,
     begun: Instant,
-    /// Where time is told to pass. A request may be dropped by a thread whose own runtime ends.
+    /// The runtime for timers. A request may be dropped on a thread whose own runtime is shutting down.
     runtime: Handle,
 }
 
-/// What became of requests, since the level is there.
+/// Request counters since the level was created.
 #[derive(Default)]
 struct Counted {
-    /// Those that were served, at once or after a wait.
+    /// Requests that were dispatched, immediately or after waiting.
     served: AtomicUsize,
     refused: AtomicUsize,
-    /// Those that had to wait; of these, those that were served and those that waited too long.
+    /// Requests that were queued, and of these, those that were dispatched and those that timed out.
     queued: AtomicUsize,
     called: AtomicUsize,
     late: AtomicUsize,
 }
 
-/// A request that waits, for whoever looks at the queues.
+/// A waiting request, as shown by the debug endpoints.
 #[derive(Debug, Default)]
 pub(super) struct WaitingRequest {
-    /// The FlowSchema that it is of.
+    /// Its FlowSchema.
     pub(super) schema: String,
-    /// What tells its flow from others of the schema.
+    /// Its flow distinguisher.
     pub(super) flow: String,
     pub(super) user: String,
     pub(super) info: RequestInfo,
     pub(super) came: Timestamp,
 }
 
-/// Who waits for a seat, and how it is told.
+/// A request that waits for a seat, and the channel that notifies it.
 #[derive(Debug)]
 pub(super) struct WaitHandle {
     pub(super) asked: WaitingRequest,
@@ -62,11 +62,11 @@ pub(super) struct WaitHandle {
 
 struct State {
     queues: Queues<WaitHandle>,
-    /// Whether a task waits for the next seat that stops lingering.
+    /// Whether a timer is set for the next lingering seat to be released.
     alarmed: bool,
 }
 
-/// Why a request gets no seat, in upstream's words.
+/// Why a request gets no seat, using upstream's reasons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
     QueueFull,
@@ -74,7 +74,7 @@ pub(super) enum Refusal {
     TimeOut,
 }
 
-/// A request in a queue. It leaves the queue with this, and gives back the seat that it was just given.
+/// A queued request. Dropping it leaves the queue and returns any seat that was just assigned.
 struct Waiting<'l> {
     level: &'l Arc<Level>,
     ticket: Ticket,
@@ -83,7 +83,7 @@ struct Waiting<'l> {
 
 impl Waiter for WaitHandle {
     fn seated(self, seat: Seat) {
-        // Who does not wait any more has taken his ticket out before, under the same lock.
+        // A request that stopped waiting has already removed its ticket, under the same lock.
         let _ = self.seat.send(seat);
     }
 }
@@ -91,7 +91,7 @@ impl Waiter for WaitHandle {
 // === impl Refusal ===
 
 impl Refusal {
-    /// The `reason` of its metric.
+    /// The `reason` label of its metric.
     pub(super) fn reason(self) -> &'static str {
         match self {
             Self::QueueFull => "queue-full",
@@ -104,7 +104,7 @@ impl Refusal {
 // === impl Level ===
 
 impl Level {
-    /// A level with these seats. Called within the runtime that lives as long as the server.
+    /// A level with these seats. Must be called within the runtime that lives as long as the server.
     pub(super) fn new(name: &str, rule: Rule, seats: usize) -> Arc<Self> {
         Arc::new(Self {
             name: name.to_owned(),
@@ -116,22 +116,22 @@ impl Level {
         })
     }
 
-    /// Other rules, other seats.
+    /// Updates the queuing rule and the seat limit.
     pub(super) fn configure(self: &Arc<Self>, rule: Rule, seats: usize) {
         self.with(|queues, now| queues.configure(now, rule, seats));
     }
 
-    /// Whether it has no request.
+    /// Whether it has no requests.
     pub(super) fn is_idle(&self) -> bool {
         self.state.lock().queues.is_idle()
     }
 
-    /// Looks at its queues.
+    /// Inspects its queues.
     pub(super) fn look<R>(&self, see: impl FnOnce(&Queues<WaitHandle>) -> R) -> R {
         see(&self.state.lock().queues)
     }
 
-    /// How many requests were served, refused, refused after a wait, and went away while they waited; `waiting` still wait.
+    /// The numbers of dispatched, rejected, timed-out and cancelled requests, given that `waiting` are still queued.
     pub(super) fn tally(&self, waiting: usize) -> [usize; 4] {
         let Counted { served, refused, queued, called, late } = &self.counted;
         let [served, refused, queued, called, late] =
@@ -139,18 +139,18 @@ impl Level {
         [served, refused, late, queued.saturating_sub(called + late + waiting)]
     }
 
-    /// Its demand since the last time.
+    /// Its demand since the previous call.
     pub(super) fn demand(self: &Arc<Self>) -> Period {
         self.with(|queues, now| queues.demand(now))
     }
 
-    /// Notes that one was refused; answers after how many seconds it may be tried again.
+    /// Records a rejection and returns the Retry-After in seconds.
     pub(super) fn refused(&self) -> i32 {
         self.retry.refused(i64::try_from(self.begun.elapsed().as_secs()).unwrap_or(i64::MAX))
     }
 
-    /// A seat, at once or by `until`, and how long that took. `asked` and `waits` are called when the request has to wait, and what
-    /// they answer is kept meanwhile.
+    /// Acquires a seat, waiting no longer than `until`, and returns it with the wait time. `asked` and `waits` are
+    /// called if the request has to wait, and their results are held while it does.
     pub(super) async fn sit<W>(
         self: &Arc<Self>,
         hash: u64,
@@ -198,7 +198,7 @@ impl Level {
         }
     }
 
-    /// Takes a seat back; answers how long the request had it.
+    /// Releases a seat and returns how long it was held.
     pub(super) fn stand_up(self: &Arc<Self>, seat: Seat) -> Duration {
         self.with(|queues, now| {
             queues.finish(now, seat);
@@ -206,7 +206,7 @@ impl Level {
         })
     }
 
-    /// Does something to the queues, and sees to it that time is told to pass when somebody waits for it.
+    /// Operates on the queues, and sets a timer if a request is waiting for lingering seats.
     fn with<R>(self: &Arc<Self>, act: impl FnOnce(&mut Queues<WaitHandle>, Duration) -> R) -> R {
         let mut state = self.state.lock();
         let result = act(&mut state.queues, self.begun.elapsed());
@@ -300,11 +300,11 @@ mod tests {
         let mut given = Box::pin(sit(&level, 60));
         let mut last = pin!(sit(&level, 60));
         assert!(poll!(&mut gone).is_pending() && poll!(&mut given).is_pending());
-        // Waits no more: the next is the next.
+        // This request stops waiting, so the next one is served.
         drop(gone);
         assert!(poll!(&mut last).is_pending());
         level.stand_up(seat);
-        // It has its seat and did not hear of it.
+        // This request was assigned a seat but never received it.
         drop(given);
         let seat = last.await.unwrap();
         level.stand_up(seat);

@@ -20,14 +20,14 @@ pub(super) struct Levels {
 pub(super) struct LevelSeats {
     pub(super) level: Arc<Level>,
     pub(super) object: Object<LevelSpec>,
-    /// Whether there is such an object still. Without, the level stays until its last request is done.
+    /// Whether the object still exists. If not, the level remains until its last request finishes.
     wanted: bool,
-    /// What it has by its shares.
+    /// The nominal seats, from its shares.
     pub(super) nominal: usize,
-    /// What is left when it lends all it may, and what it has when it borrows all it may.
+    /// The seats when it lends all that it may, and when it borrows all that it may.
     least: usize,
     most: usize,
-    /// What it has now; None before it had any.
+    /// The current seats; `None` before the first allocation.
     current: Option<usize>,
     demand: Smoothed,
 }
@@ -43,17 +43,17 @@ impl Levels {
         self.kept.get(name)
     }
 
-    /// All of them, by name, for whoever looks at them.
+    /// All levels sorted by name, for the debug endpoints.
     pub(super) fn shown(&self) -> Vec<Shown> {
         self.kept.values().map(|kept| Shown { level: kept.level.clone(), leaves: !kept.wanted }).collect()
     }
 
-    /// Whether there are levels that nobody wants any more.
+    /// Whether any removed levels are still draining.
     pub(super) fn has_leftovers(&self) -> bool {
         self.kept.values().any(|kept| !kept.wanted)
     }
 
-    /// These are the levels now.
+    /// Replaces the set of levels.
     pub(super) fn set(&mut self, objects: Vec<Object<LevelSpec>>) {
         self.kept.values_mut().for_each(|kept| kept.wanted = false);
         for object in objects {
@@ -72,7 +72,7 @@ impl Levels {
         self.adjust();
     }
 
-    /// Gives seats that idle levels lend to those that can use them.
+    /// Reallocates seats from idle levels to those that can use them.
     pub(super) fn adjust(&mut self) {
         self.kept.values_mut().for_each(|kept| kept.demand.add(kept.level.demand()));
         let all: usize = self.kept.values().map(|kept| kept.nominal).sum();
@@ -93,7 +93,7 @@ impl Levels {
             let own = kept.least as f64;
             let seats = match &divided {
                 Some((seats, _)) => seats[index].round(),
-                // Its bounds leave no way: it stays as it is.
+                // The bounds cannot be satisfied, so keep the current seats.
                 None if left > needed => kept.current.unwrap_or(kept.nominal) as f64,
                 None if left > least => own + ((claim.least - own) * (left - least) / (needed - least)).round(),
                 None => own,
@@ -119,7 +119,7 @@ impl LevelSeats {
         }
     }
 
-    /// Works out what a part of the server's seats comes to.
+    /// Computes the seats for a fraction of the server's total.
     fn share(&mut self, server: usize, part: f64) {
         let shares = self.object.spec.shares();
         self.nominal = (server as f64 * part).ceil() as usize;
@@ -133,7 +133,7 @@ impl LevelSeats {
         self.tell("upper_limit_seats", self.most as f64);
     }
 
-    /// It keeps what it needed lately, but no more than is its own.
+    /// A level keeps its recent demand, up to its nominal seats.
     fn claim(&self) -> Claim {
         let least = self.least.max(self.nominal.min(self.demand.most)) as f64;
         Claim { least, most: self.most as f64, target: least.max(self.demand.smoothed) }
@@ -181,8 +181,8 @@ mod tests {
         })
     }
 
-    /// Upstream's two scenarios: 24 seats for two levels, of which one could use 24 and the other needs 6. It gets 16, because the
-    /// other lends no more, or because it borrows no more.
+    /// Upstream's two scenarios: 24 seats for two levels, of which one could use 24 and the other needs 6. The first
+    /// gets 16, because of the other's lending limit or its own borrowing limit.
     #[tokio::test(start_paused = true)]
     async fn the_busy_borrow_from_the_idle() {
         for terms in [[(50, 67), (33, 50)], [(50, 33), (67, 50)]] {
@@ -190,7 +190,7 @@ mod tests {
             let [a, b] = terms.map(|(lendable, borrowing)| queuing(lendable, borrowing));
             levels.set(vec![level("a", &a), level("b", &b)]);
             assert_eq!(levels.kept.values().map(|kept| kept.nominal).collect::<Vec<_>>(), [12, 12]);
-            // Those who have no seat wait, which is demand too.
+            // Requests without a seat wait, which counts as demand too.
             let mut asking = Vec::new();
             for (name, requests) in [("a", 24), ("b", 6)] {
                 let level = levels.kept[name].level.clone();

@@ -44,27 +44,27 @@ use estimate::Stock;
 use queue::Cost;
 use watches::Watches;
 
-/// Where requests get their seats. Clones share them.
+/// Assigns seats to requests. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct FlowControl {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    /// In the order in which they are asked.
+    /// In matching order.
     schemas: ArcSwap<Vec<Arc<Schema>>>,
     levels: ArcSwap<Vec<Shown>>,
     watches: Arc<Watches>,
-    /// Whether the objects were looked at once.
+    /// Whether the configuration objects have been processed at least once.
     digested: AtomicBool,
 }
 
-/// What is known of a request that is to be served: whose part of the server it uses, and how much.
+/// A classified request: its flow and its cost.
 #[derive(Debug, Clone)]
 pub(crate) struct Flow {
     pub(crate) schema: Arc<Schema>,
     cost: Cost,
-    /// Until when it may wait.
+    /// The deadline for waiting in a queue.
     until: Instant,
 }
 
@@ -81,12 +81,13 @@ impl FlowControl {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Whether the configuration is that of the objects, and not the one that the server begins with.
+    /// Whether the configuration comes from the objects, as opposed to the initial one.
     pub(crate) fn is_digested(&self) -> bool {
         self.inner.digested.load(Ordering::Relaxed)
     }
 
-    /// The flow of a request, which may wait `until` then. None only if there are no schemas, which never is.
+    /// Classifies a request, which may wait no longer than `until`. Returns `None` only if there are no schemas, which
+    /// never happens.
     pub(crate) fn flow(&self, request: &Request, user: &UserInfo, cache: &Cache, until: Instant) -> Option<Flow> {
         let schema = self.schema(user, &request.info)?;
         let cost = estimate::cost(
@@ -98,12 +99,12 @@ impl FlowControl {
         Some(Flow { schema, cost, until })
     }
 
-    /// Counts a watch for as long as the answer lives.
+    /// Counts a watch for as long as the returned guard lives.
     pub(crate) fn watching(&self, request: &Request) -> Option<Watching> {
         self.inner.watches.begin(request)
     }
 
-    /// The first schema that is for the request. One is for those that no other wants.
+    /// The first schema that matches the request. A catch-all schema matches the rest.
     fn schema(&self, user: &UserInfo, info: &RequestInfo) -> Option<Arc<Schema>> {
         let schemas = self.inner.schemas.load();
         let found = schemas.iter().find(|schema| schema.matches(user, info));
@@ -114,13 +115,13 @@ impl FlowControl {
 // === impl Flow ===
 
 impl Flow {
-    /// The seats of the request, once there are some. The error is after how many seconds it may be tried again.
+    /// Waits for the request's seats. The error is the Retry-After in seconds.
     pub(crate) async fn sit(&self, user: &UserInfo, info: &RequestInfo) -> Result<Seats, i32> {
         self.schema.clone().sit(user, info, self.cost, self.until).await
     }
 }
 
-/// What there is of the resource that is asked for.
+/// Storage statistics for the requested resource.
 fn stock(cache: &Cache, info: &RequestInfo) -> Option<Stock> {
     let kind = cache.kinds().by_resource(&info.group, &info.version, &info.resource)?;
     let (snapshot, _) = cache.snapshot(&kind.storage)?;

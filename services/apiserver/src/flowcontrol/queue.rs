@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How long a request is taken to run, until it is known.
+/// The assumed duration of a request until the real one is known.
 pub(super) const GUESS: Duration = Duration::from_millis(3);
 
 /// Seats times nanoseconds. Never overflows.
@@ -12,33 +12,33 @@ pub(super) type Work = i128;
 /// What a request costs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Cost {
-    /// Seats while it runs.
+    /// Seats while it executes.
     pub(super) seats: usize,
-    /// Seats for what it causes when it is done.
+    /// Seats for the work that follows its completion.
     pub(super) after: usize,
-    /// How long that takes.
+    /// How long that work takes.
     pub(super) lingers: Duration,
 }
 
-/// Requests of some flows.
+/// A queue, shared by some flows.
 #[derive(Debug)]
 pub(super) struct Queue<W> {
     pub(super) waiting: VecDeque<Waiting<W>>,
     pub(super) running: usize,
-    /// The seats of those that run.
+    /// The seats of executing requests.
     pub(super) seats: usize,
-    /// The work of those who wait.
+    /// The work of waiting requests.
     pub(super) load: Work,
-    /// Where the next request begins.
+    /// The virtual start time of the next request.
     pub(super) next: Work,
 }
 
-/// A request that waits.
+/// A waiting request.
 #[derive(Debug)]
 pub(super) struct Waiting<W> {
     pub(super) number: u64,
     pub(super) cost: Cost,
-    /// The level's progress when it came.
+    /// The level's progress when it arrived.
     pub(super) came: Work,
     pub(super) waiter: W,
 }
@@ -46,12 +46,12 @@ pub(super) struct Waiting<W> {
 // === impl Cost ===
 
 impl Cost {
-    /// So many seats, and nothing after.
+    /// A cost of this many seats, with no work afterwards.
     pub(super) const fn seats(seats: usize) -> Self {
         Self { seats, after: 0, lingers: Duration::ZERO }
     }
 
-    /// The seats it has to have.
+    /// The seats that it needs.
     pub(super) fn most(self) -> usize {
         self.seats.max(self.after)
     }
@@ -61,7 +61,7 @@ impl Cost {
         work(self.seats, GUESS) + work(self.after, self.lingers)
     }
 
-    /// The same work on no more than this many seats.
+    /// The same work, spread over at most `limit` seats.
     pub(super) fn within(self, limit: usize) -> Self {
         if self.after <= limit || limit == 0 {
             return self;
@@ -89,7 +89,7 @@ impl<W> Queue<W> {
         self.running > 0 || !self.waiting.is_empty()
     }
 
-    /// Nothing begins before it came: a queue that does not use its part does not save it up.
+    /// A request cannot start before it arrived, so a queue cannot save up its unused share.
     pub(super) fn bound(&mut self) {
         if let Some(oldest) = self.waiting.front() {
             self.next = self.next.max(oldest.came);

@@ -17,24 +17,24 @@ use super::deck::Deck;
 use super::demand::{Demand, Period};
 use super::queue::{Cost, GUESS, Queue, Waiting, Work, signed, work};
 
-/// What becomes of requests that can't be served at once.
+/// How requests that cannot be dispatched immediately are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// There are none: everybody is served.
+    /// Every request is dispatched immediately.
     Exempt,
-    /// They are refused.
+    /// They are rejected.
     Reject,
     /// They wait in queues of this length.
     Queue(Deck, usize),
 }
 
-/// Who waits for a seat.
+/// A request that waits for a seat.
 pub(super) trait Waiter {
-    /// Has it.
+    /// Called when the request gets its seat.
     fn seated(self, seat: Seat);
 }
 
-/// Seats that a request has. Whoever has it brings it back to [`Queues::finish`].
+/// The seats held by a request. The holder must return them to [`Queues::finish`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Seat {
     queue: Option<usize>,
@@ -49,12 +49,12 @@ pub(super) struct Ticket {
     number: u64,
 }
 
-/// What becomes of a request that arrives.
+/// The outcome for an arriving request.
 #[derive(Debug)]
 pub(super) enum Arrival {
-    /// It is served at once.
+    /// It is dispatched immediately.
     Seated(Seat),
-    /// It is in a queue, or was there.
+    /// It was queued, and may already have left the queue.
     Waits(Ticket),
     /// There is no seat, and no queue.
     Refused,
@@ -66,12 +66,12 @@ pub(super) enum Arrival {
 #[derive(Debug)]
 pub(super) struct Queues<W> {
     rule: Rule,
-    /// How many seats there are.
+    /// The seat limit.
     limit: usize,
     queues: Vec<Queue<W>>,
-    /// How many queues have requests that wait or run.
+    /// The number of queues with waiting or executing requests.
     busy: usize,
-    /// How far each of them is.
+    /// The virtual time: each busy queue's progress.
     progress: Work,
     now: Duration,
     /// The queue that was served last.
@@ -79,12 +79,12 @@ pub(super) struct Queues<W> {
     arrived: usize,
     tickets: u64,
     waiting: usize,
-    /// Seats that those want who wait.
+    /// The seats that waiting requests need.
     wanted: usize,
     running: usize,
     /// Seats in use.
     taken: usize,
-    /// Until when seats are in use by requests that are done.
+    /// Seats still held by finished requests, with their release times.
     lingering: BinaryHeap<Reverse<(Duration, usize)>>,
     demand: Demand,
 }
@@ -92,7 +92,7 @@ pub(super) struct Queues<W> {
 // === impl Seat ===
 
 impl Seat {
-    /// Since when the request runs.
+    /// When the request started executing.
     pub(super) fn since(self) -> Duration {
         self.since
     }
@@ -128,7 +128,7 @@ impl<W: Waiter> Queues<W> {
         queues
     }
 
-    /// Other rules, other seats. Requests that wait or run go on.
+    /// Updates the queuing rule and the seat limit. Waiting and executing requests are unaffected.
     pub(super) fn configure(&mut self, now: Duration, rule: Rule, limit: usize) {
         self.pass(now);
         (self.rule, self.limit) = (rule, limit);
@@ -136,7 +136,7 @@ impl<W: Waiter> Queues<W> {
         self.serve();
     }
 
-    /// A request arrives. Only if it waits, `waiter` is asked for who is told.
+    /// Handles an arriving request. `waiter` is called only if the request has to wait.
     pub(super) fn arrive(&mut self, now: Duration, hash: u64, cost: Cost, waiter: impl FnOnce() -> W) -> Arrival {
         self.pass(now);
         let Rule::Queue(deck, length) = self.rule else {
@@ -154,7 +154,7 @@ impl<W: Waiter> Queues<W> {
             self.queues[index].next = came;
         }
         if self.waiting == 0 && self.taken < self.limit && self.fits(cost) {
-            // It passes through its queue without a stop.
+            // The request passes through its queue without waiting.
             let queue = &mut self.queues[index];
             queue.next = queue.next.max(came);
             self.last = index;
@@ -174,7 +174,7 @@ impl<W: Waiter> Queues<W> {
         Arrival::Waits(Ticket { queue: index, number })
     }
 
-    /// Who waits goes. False: it does not wait any more, it was seated.
+    /// Removes a waiting request. Returns false if it was already dispatched.
     pub(super) fn leave(&mut self, now: Duration, ticket: Ticket) -> bool {
         self.pass(now);
         let waiting = self.queues.get(ticket.queue).map(|queue| &queue.waiting);
@@ -184,12 +184,12 @@ impl<W: Waiter> Queues<W> {
         self.change(ticket.queue, Queue::bound);
         self.note();
         self.fit();
-        // Who was behind it may be smaller.
+        // The request behind it may be small enough to fit.
         self.serve();
         true
     }
 
-    /// A request is done.
+    /// Finishes a request.
     pub(super) fn finish(&mut self, now: Duration, seat: Seat) {
         self.pass(now);
         self.running -= 1;
@@ -213,13 +213,13 @@ impl<W: Waiter> Queues<W> {
         self.serve();
     }
 
-    /// Time passed.
+    /// Advances time.
     pub(super) fn tick(&mut self, now: Duration) {
         self.pass(now);
         self.serve();
     }
 
-    /// When time has to be told to pass, because somebody waits for seats that are free then.
+    /// When the next tick is needed, because a request is waiting for seats that become free then.
     pub(super) fn alarm(&self) -> Option<Duration> {
         let Reverse((until, _)) = self.lingering.peek()?;
         (self.waiting > 0).then_some(*until)
@@ -230,36 +230,37 @@ impl<W: Waiter> Queues<W> {
         &self.queues
     }
 
-    /// How many requests wait.
+    /// The number of waiting requests.
     pub(super) fn waiting(&self) -> usize {
         self.waiting
     }
 
-    /// How many requests run.
+    /// The number of executing requests.
     pub(super) fn running(&self) -> usize {
         self.running
     }
 
-    /// Whether there is no request.
+    /// Whether there are no requests.
     pub(super) fn is_idle(&self) -> bool {
         self.waiting == 0 && self.running == 0
     }
 
-    /// The demand since the last time.
+    /// The demand since the previous call.
     pub(super) fn demand(&mut self, now: Duration) -> Period {
         self.pass(now);
         self.demand.end(now)
     }
 
-    /// The least laden queue of the hand.
+    /// The least loaded queue of the hand.
     fn choose(&mut self, deck: Deck, hash: u64) -> usize {
         let first = self.arrived;
         self.arrived = self.arrived.wrapping_add(1);
-        // Of equals the first, and everybody is the first at times: hands that overlap don't favour one queue.
+        // Ties go to the first queue, and the starting point rotates, so that overlapping hands do not favour one
+        // queue.
         deck.deal(hash).from(first).min_by_key(|index| self.queues[*index].load).unwrap_or_default()
     }
 
-    /// Whether there is room. One that is larger than the level may run alone.
+    /// Whether the request fits. One that is larger than the level's limit may run alone.
     fn fits(&self, cost: Cost) -> bool {
         let seats = cost.most();
         match self.rule {
@@ -269,7 +270,7 @@ impl<W: Waiter> Queues<W> {
         }
     }
 
-    /// Seats who is next, as long as there is room.
+    /// Dispatches requests while they fit.
     fn serve(&mut self) {
         while self.waiting > 0 && self.taken < self.limit {
             let Some(index) = self.next() else { return };
@@ -284,7 +285,8 @@ impl<W: Waiter> Queues<W> {
         }
     }
 
-    /// The queue whose first request would end first; of equals, the first behind the one that was served last.
+    /// The queue whose first request has the earliest virtual finish time. Ties go to the first queue after the one
+    /// served last.
     fn next(&self) -> Option<usize> {
         let count = self.queues.len();
         let round = (1..=count).map(|step| (self.last + step) % count);
@@ -303,7 +305,7 @@ impl<W: Waiter> Queues<W> {
         Some(taken)
     }
 
-    /// A request of a queue begins to run.
+    /// Starts executing a request from a queue.
     fn begin(&mut self, index: usize, cost: Cost) -> Seat {
         self.change(index, |queue| {
             queue.running += 1;
@@ -321,7 +323,7 @@ impl<W: Waiter> Queues<W> {
         Seat { queue, cost, since: self.now }
     }
 
-    /// Changes a queue, and keeps count of the busy ones.
+    /// Modifies a queue and maintains the count of busy queues.
     fn change<R>(&mut self, index: usize, act: impl FnOnce(&mut Queue<W>) -> R) -> R {
         let queue = &mut self.queues[index];
         let before = queue.is_busy();
@@ -331,7 +333,7 @@ impl<W: Waiter> Queues<W> {
         result
     }
 
-    /// As many queues as there should be. Those that are too many go when they are empty, from the end.
+    /// Adjusts the number of queues. Surplus queues are removed from the end once they are empty.
     fn fit(&mut self) {
         let wanted = if let Rule::Queue(deck, _) = self.rule { deck.size() } else { 0 };
         while self.queues.len() > wanted && self.queues.last().is_some_and(|queue| !queue.is_busy()) {
@@ -346,7 +348,7 @@ impl<W: Waiter> Queues<W> {
         self.demand.set(self.now, self.taken + self.wanted);
     }
 
-    /// Lets time pass up to `now`, and gives seats back whose time is over.
+    /// Advances time to `now` and releases expired lingering seats.
     fn pass(&mut self, now: Duration) {
         while let Some(Reverse((until, seats))) = self.lingering.peek().copied()
             && until <= now

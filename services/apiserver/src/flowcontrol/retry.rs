@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-/// The longest, in seconds.
+/// The maximum Retry-After, in seconds.
 const LONGEST: i32 = 32;
 
-/// What a priority level tells those whom it refuses.
+/// Computes a priority level's Retry-After for rejected requests.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
     state: Mutex<RecentRejections>,
@@ -15,10 +15,10 @@ pub(super) struct Retry {
 
 #[derive(Debug)]
 struct RecentRejections {
-    /// Refusals of a second, by second.
+    /// Rejection counts per second.
     refused: VecDeque<(i64, i32)>,
     pause: i32,
-    /// When the pause was made longer.
+    /// When the delay was last increased.
     raised: i64,
 }
 
@@ -31,7 +31,7 @@ impl Default for RecentRejections {
 // === impl Retry ===
 
 impl Retry {
-    /// Notes a refusal in this second (of any clock); answers after how many it may be tried again.
+    /// Records a rejection in this second (on any clock) and returns the Retry-After in seconds.
     pub(super) fn refused(&self, now: i64) -> i32 {
         let mut lately = self.state.lock();
         match lately.refused.back_mut() {
@@ -46,8 +46,8 @@ impl Retry {
 }
 
 impl RecentRejections {
-    /// Looks at the seconds before this one: doubles the pause if many were refused in as many seconds, and shortens it by
-    /// one if few were.
+    /// Examines the preceding seconds, as many as the delay. Doubles the delay if many requests were rejected, and
+    /// shortens it by one second if few were.
     fn begin(&mut self, now: i64) {
         while self.refused.front().is_some_and(|(second, _)| now - second > i64::from(LONGEST)) {
             self.refused.pop_front();
@@ -68,7 +68,7 @@ impl RecentRejections {
 mod tests {
     use super::*;
 
-    /// Upstream's table: seconds, how many are refused in each, and what they are told.
+    /// Upstream's table: seconds, rejections in each, and the resulting Retry-After.
     #[test]
     fn an_onslaught_is_told_to_stay_away_longer() {
         let retry = Retry::default();

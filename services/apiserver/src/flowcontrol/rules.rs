@@ -5,10 +5,10 @@ use serde::Deserialize;
 use crate::contract::user::SERVICE_ACCOUNT_PREFIX;
 use crate::contract::{RequestInfo, UserInfo};
 
-/// Stands for all, where it is the only one of a list.
+/// The wildcard, which matches everything if it is a list's only entry.
 const ALL: &str = "*";
 
-/// A rule of a FlowSchema: whose requests, for what.
+/// A FlowSchema rule: subjects and the requests that they make.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Rule {
@@ -53,7 +53,7 @@ struct Paths {
 // === impl Rule ===
 
 impl Rule {
-    /// Whether it is for this request.
+    /// Whether the rule matches this request.
     pub(super) fn matches(&self, user: &UserInfo, info: &RequestInfo) -> bool {
         if !self.subjects.iter().any(|subject| subject.matches(user)) {
             return false;
@@ -81,7 +81,7 @@ impl Subject {
 
 impl Resources {
     fn matches(&self, info: &RequestInfo) -> bool {
-        // Who asks for the head alone gets.
+        // HEAD is treated as GET.
         let verb = if info.verb == "head" { "get" } else { &info.verb };
         holds(&self.verbs, |known| known == verb)
             && holds(&self.resources, |known| is_resource(known, &info.resource, &info.subresource))
@@ -100,7 +100,7 @@ impl Paths {
     }
 }
 
-/// Whether one of a list is it, or the list is for all.
+/// Whether an entry matches, or the list is the wildcard.
 fn holds(list: &[String], is: impl Fn(&str) -> bool) -> bool {
     matches!(list, [one] if one == ALL) || list.iter().any(|known| is(known))
 }
@@ -167,7 +167,7 @@ mod tests {
             "/apis",
             "/apis/apps",
         ] {
-            // A star at the end of a path is for what is below it.
+            // A trailing `*` matches only what is below the path.
             assert_eq!(matches("GET", path), path != "/apis", "{path}");
         }
         for path in [

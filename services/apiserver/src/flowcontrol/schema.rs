@@ -17,22 +17,22 @@ use super::specs::Method;
 use crate::contract::context::FlowIds;
 use crate::contract::{RequestInfo, UserInfo};
 
-/// A FlowSchema, and the priority level that its requests are of. Immutable: changes make another.
+/// A FlowSchema with its priority level. Immutable: a change creates a new one.
 pub(crate) struct Schema {
-    /// What clients are told of it.
+    /// The IDs reported to clients.
     pub(crate) ids: Arc<FlowIds>,
     pub(super) name: String,
     pub(super) rules: Vec<Rule>,
     pub(super) method: Option<Method>,
     pub(super) exempt: bool,
-    /// How many seats a request may have at most; None is no limit of the level's.
+    /// The maximum seats per request; `None` if the level sets no limit.
     pub(super) most_of_one: Option<usize>,
     pub(super) level: Arc<Level>,
     pub(super) hasher: RandomState,
     pub(super) figures: SchemaMetrics,
 }
 
-/// What metrics tell of the requests of a schema. Times have no figure before there was one.
+/// The request metrics of a schema. Duration metrics appear only after their first observation.
 pub(super) struct SchemaMetrics {
     level: String,
     schema: String,
@@ -46,14 +46,14 @@ pub(super) struct SchemaMetrics {
     watch_began: OnceLock<Histogram>,
 }
 
-/// The seats of a request that is served. Who drops it gives them back.
+/// The seats of an executing request, released on drop.
 pub(crate) struct Seats {
     schema: Arc<Schema>,
     seat: Seat,
     watch: bool,
 }
 
-/// A request that waits, in metrics.
+/// Counts a waiting request in the metrics.
 struct Queued<'f> {
     figures: &'f SchemaMetrics,
     seats: f64,
@@ -62,12 +62,12 @@ struct Queued<'f> {
 // === impl Schema ===
 
 impl Schema {
-    /// Whether the request is one of its.
+    /// Whether the schema matches the request.
     pub(super) fn matches(&self, user: &UserInfo, info: &RequestInfo) -> bool {
         self.rules.iter().any(|rule| rule.matches(user, info))
     }
 
-    /// The seats of a request, once there are some. The error is after how many seconds it may be tried again.
+    /// Waits for a request's seats. The error is the Retry-After in seconds.
     pub(super) async fn sit(
         self: Arc<Self>,
         user: &UserInfo,
@@ -80,7 +80,7 @@ impl Schema {
             Some(Method::ByUser) => &user.name,
             Some(Method::ByNamespace) => &info.namespace,
         };
-        // Nobody outside can tell which names share queues: the hasher is this process's own.
+        // The hasher is seeded per process, so clients cannot predict which names share queues.
         let hash = if self.exempt { 0 } else { self.hasher.hash_one((&*self.name, flow)) };
         let asked = || WaitingRequest {
             schema: self.name.clone(),
@@ -138,7 +138,7 @@ impl SchemaMetrics {
         Queued { figures: self, seats }
     }
 
-    /// A request has its seats. Those that never wait have not waited.
+    /// Records a dispatch. `waited` is `None` for requests that are never queued.
     fn begin(&self, seat: Seat, waited: Option<Duration>) {
         self.dispatched.increment(1);
         self.running.increment(1.0);

@@ -12,7 +12,7 @@ use super::queues::{Arrival, Queues, Rule, Seat, Waiter};
 const SECOND: Duration = Duration::from_secs(1);
 const NANOSECOND: Duration = Duration::from_nanos(1);
 
-/// Threads that ask, wait for the answer and think, again and again.
+/// Threads that repeatedly send a request, wait for the response and pause.
 #[derive(Clone, Copy)]
 struct Client {
     hash: u64,
@@ -20,16 +20,16 @@ struct Client {
     calls: usize,
     cost: Cost,
     runs: Duration,
-    /// From one call's begin to the next call.
+    /// The time from the start of one call to the next.
     rhythm: Duration,
-    /// Half of the threads begin in the middle, with half of the calls.
+    /// Half of the threads start halfway through and make half as many calls.
     split: bool,
 }
 
 #[derive(Clone, Copy)]
 struct Call {
     client: usize,
-    /// How many calls its thread makes from here on.
+    /// The number of calls that its thread has left.
     left: usize,
 }
 
@@ -56,7 +56,7 @@ struct Scenario {
     events: BTreeMap<(Duration, usize), Event>,
     scheduled: usize,
     seated: Rc<RefCell<Vec<(Call, Seat)>>>,
-    /// When each client's requests began to run.
+    /// When each client's requests started executing.
     began: Vec<Vec<Duration>>,
     refused: usize,
 }
@@ -147,7 +147,7 @@ impl Scenario {
     }
 }
 
-/// What each demand gets when nobody gets less than another who wants more.
+/// The max-min fair allocation for these demands.
 fn fair(demands: &[f64], mut seats: f64) -> Vec<f64> {
     let mut ascending: Vec<usize> = (0..demands.len()).collect();
     ascending.sort_by(|a, b| demands[*a].total_cmp(&demands[*b]));
@@ -160,7 +160,7 @@ fn fair(demands: &[f64], mut seats: f64) -> Vec<f64> {
 }
 
 fn is_close(got: &[f64], expected: &[f64], margin: f64) -> bool {
-    // What is left of the nanoseconds by which the threads begin apart.
+    // The tolerance covers the nanosecond offsets between thread starts.
     got.iter().zip(expected).all(|(got, expected)| (got - expected).abs() <= margin * expected + 1e-6)
 }
 
@@ -243,7 +243,7 @@ fn everybody_gets_what_is_fair() {
 #[test]
 fn seats_are_free_only_when_a_request_stops_lingering() {
     let half = SECOND / 2;
-    // Thinks, lingers, on how many seats, the level's seats, clients, what each gets.
+    // Think time, linger time, lingering seats, the level's seats, clients, and each client's expected share.
     let scenarios = [
         (SECOND, Duration::ZERO, 2, 2, 2, 0.5),
         (Duration::ZERO, SECOND, 1, 1, 1, 0.5),
@@ -268,7 +268,7 @@ fn seats_are_free_only_when_a_request_stops_lingering() {
     }
 }
 
-/// A queue that could not use its part has no more than the others when it can.
+/// A queue that left its share unused gets no more than the others later.
 #[test]
 fn nobody_saves_up() {
     let client = Client { rhythm: SECOND - NANOSECOND, ..Client::new(1001001001, 2, 40, Duration::ZERO) };

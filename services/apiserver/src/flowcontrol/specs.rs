@@ -10,10 +10,10 @@ use super::queues::Rule;
 use super::rules;
 use crate::contract::Stored;
 
-/// A part of a level's seats that a request may take at most.
+/// The largest fraction of a level's seats that one request may take.
 const PART_OF_ONE: f64 = 0.15;
 
-/// An object of either kind, as far as it matters here.
+/// The relevant fields of a priority level or flow schema object.
 #[derive(Debug, Clone)]
 pub(super) struct Object<S> {
     pub(super) name: String,
@@ -29,7 +29,7 @@ pub(super) struct LevelSpec {
     limited: Option<Limited>,
 }
 
-/// How many seats a level has in relation to others.
+/// A level's share of the seats, relative to other levels.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Shares {
@@ -75,7 +75,7 @@ pub(super) struct Reference {
     pub(super) name: String,
 }
 
-/// What tells the flows of a schema apart.
+/// The flow distinguisher method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(tag = "type")]
 pub(super) enum Method {
@@ -88,13 +88,13 @@ pub(super) enum Method {
 // === impl Object ===
 
 impl<S: DeserializeOwned> Object<S> {
-    /// One that there always is.
+    /// Parses a mandatory object.
     pub(super) fn of(value: &Value) -> Option<Self> {
         let spec = S::deserialize(&value["spec"]).ok()?;
         Some(Self { name: meta::name(value).to_owned(), uid: meta::uid(value).to_owned(), spec })
     }
 
-    /// Out of the cache. One that can't be read is as if it were not there.
+    /// Parses a cached object. An unreadable one is ignored.
     pub(super) fn read(stored: &Stored) -> Option<Self> {
         #[derive(Deserialize)]
         struct Whole<S> {
@@ -114,7 +114,7 @@ impl<S: DeserializeOwned> Object<S> {
 // === impl LevelSpec ===
 
 impl LevelSpec {
-    /// Whether nobody of it is ever held up.
+    /// Whether its requests are never limited.
     pub(super) fn is_exempt(&self) -> bool {
         self.limited.is_none()
     }
@@ -124,7 +124,7 @@ impl LevelSpec {
         limited.or(self.exempt).unwrap_or_default()
     }
 
-    /// What becomes of those that can't be served at once.
+    /// How requests that cannot be dispatched immediately are handled.
     pub(super) fn rule(&self) -> Rule {
         match self.limited.as_ref().map(|limited| limited.limit_response.queuing) {
             None => Rule::Exempt,
@@ -135,7 +135,7 @@ impl LevelSpec {
         }
     }
 
-    /// How many seats one request may have at most, of a level with so many; None without queues.
+    /// The maximum seats per request in a level with `seats` seats; `None` if it has no queues.
     pub(super) fn most_of_one(&self, seats: usize) -> Option<usize> {
         let queuing = self.limited.as_ref()?.limit_response.queuing?;
         let part = (seats as f64 * PART_OF_ONE).ceil() as usize;
@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    /// Upstream's table: seats, hand, the most seats of one request.
+    /// Upstream's table: seats, hand size, maximum seats per request.
     #[test]
     fn one_request_takes_a_part_of_its_level() {
         for (seats, hand, most) in [

@@ -17,7 +17,7 @@ pub(super) struct Watches {
     counts: Mutex<HashMap<u64, usize>>,
 }
 
-/// A watch that is counted as long as this lives.
+/// Counts a watch until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Watching {
     watches: Arc<Watches>,
@@ -27,7 +27,7 @@ pub(crate) struct Watching {
 // === impl Watches ===
 
 impl Watches {
-    /// Counts a watch. None: it is one that few writes concern, as that of the Pods of one node.
+    /// Counts a watch. Returns `None` for a watch that few writes affect, such as that of one node's Pods.
     pub(super) fn begin(self: &Arc<Self>, request: &Request) -> Option<Watching> {
         let info = &request.info;
         if info.resource == "pods" && pins_node(request) {
@@ -38,7 +38,7 @@ impl Watches {
         Some(Watching { watches: self.clone(), of })
     }
 
-    /// How many watches a write may concern: those of all, of its namespace, of its object.
+    /// How many watches a write may notify: cluster-wide ones, and those of its namespace and its object.
     pub(super) fn concerned(&self, info: &RequestInfo) -> usize {
         let mut hashes = [Some(self.hash(info, "", "")), None, None];
         if !info.namespace.is_empty() {

@@ -17,7 +17,7 @@ use crate::contract::{Credentials, Request, RequestInfo, Stored};
 use crate::pipeline::{Engine, ObjectBody, answer};
 use crate::storage::causes;
 
-/// Everything about a call that is not in its message.
+/// The attributes of a call that are not in its message.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Caller {
     credentials: Credentials,
@@ -54,9 +54,10 @@ impl Caller {
         }
     }
 
-    /// The pipeline's request for a message of the door.
+    /// Builds the pipeline's request from a gRPC message.
     pub(super) fn request(&self, message: api::Request) -> Result<Request, Status> {
-        // No path can say this. In the store's keys it would be another place than the one that is authorized and admitted.
+        // A REST path cannot express this. The store key would address a different object from the one that is
+        // authorized and admitted.
         if let Some(part) = [&message.namespace, &message.name].into_iter().find(|part| part.contains('/')) {
             return Err(Status::bad_request(format!("Name parameter invalid: {part:?}: may not contain '/'")));
         }
@@ -92,7 +93,7 @@ impl Caller {
                 .map_err(|error| Status::bad_request(format!("the options are not JSON: {error}")))?
         };
         if info.verb == "delete" && request.body.is_empty() && !options.is_null() {
-            // A delete's options are an object with structure: the body it has at the REST door.
+            // A delete's options are a structured object: the same as its REST body.
             request.body = message.options;
             request.content_type = "application/json".to_owned();
             request.query = query(&options).into_iter().filter(|(name, _)| name == "timeout").collect();
@@ -107,7 +108,7 @@ impl Caller {
     }
 }
 
-/// Options as the query that says the same.
+/// Converts options to the equivalent query parameters.
 fn query(options: &Value) -> Vec<(String, String)> {
     let mut out = Vec::new();
     for (name, value) in options.as_object().into_iter().flatten() {
@@ -125,7 +126,7 @@ fn query(options: &Value) -> Vec<(String, String)> {
     out
 }
 
-/// An object for the wire: as the cache has it, or converted. Who owns its fields nobody asks behind this door.
+/// Builds the wire form of an object, cached or converted. gRPC clients do not need managed fields.
 pub(super) fn item(kind: &Kind, stored: &Arc<Stored>, metadata_only: bool) -> api::Item {
     api::Item {
         object: match answer(kind, stored.clone()) {
@@ -137,13 +138,13 @@ pub(super) fn item(kind: &Kind, stored: &Arc<Stored>, metadata_only: bool) -> ap
     }
 }
 
-/// A version's cause, as it is handed to watchers.
+/// A version's cause, as it is sent to watchers.
 pub(super) fn cause(stored: &Stored) -> Option<api::Cause> {
     let cause = stored.cause.as_deref()?.over(Hop::Watch);
     (!cause.is_empty()).then(|| causes::to_door(&cause))
 }
 
-/// The body, revision and cause of an answered object.
+/// The body, revision and cause of a response object.
 pub(super) fn object(body: &ObjectBody) -> (Bytes, i64, Option<api::Cause>) {
     match body {
         ObjectBody::Stored(stored) => (body.encode_unmanaged(), stored.revision, cause(stored)),
@@ -151,7 +152,7 @@ pub(super) fn object(body: &ObjectBody) -> (Bytes, i64, Option<api::Cause>) {
     }
 }
 
-/// A refusal, with Kubernetes' Status in its details.
+/// Builds a gRPC error with the Kubernetes Status in its details.
 pub(super) fn refusal(status: &Status) -> tonic::Status {
     let code = match status.code {
         400 | 415 | 422 => Code::InvalidArgument,
@@ -167,7 +168,7 @@ pub(super) fn refusal(status: &Status) -> tonic::Status {
         504 => Code::DeadlineExceeded,
         _ => Code::Internal,
     };
-    // Metadata is text of one line; the whole message is in the details.
+    // gRPC metadata holds one line of text. The full message is in the details.
     let message: String = status.message.chars().take(200).map(|c| if c.is_control() { ' ' } else { c }).collect();
     tonic::Status::with_details(code, message, serde_json::to_vec(status).unwrap_or_default().into())
 }

@@ -6,12 +6,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{self, JoinSet};
 use trireme_machinery::status::Status;
 
-/// Questions for progress that may wait.
+/// The maximum number of queued progress requests.
 const QUESTIONS: usize = 16;
 
-/// Runs each selection as a task. They end with it.
+/// Runs each selection as a task. The tasks end when this is dropped.
 pub(super) struct Selections {
-    /// The newest of each id.
+    /// The latest selection for each id.
     newest: HashMap<u64, Selection>,
     running: JoinSet<u64>,
     most: usize,
@@ -19,20 +19,20 @@ pub(super) struct Selections {
 
 struct Selection {
     task: task::Id,
-    /// Dropped to close it.
+    /// Dropped to close the selection.
     questions: Option<mpsc::Sender<()>>,
     /// Ready once it has sent its last event.
     ended: oneshot::Receiver<()>,
 }
 
 impl Selections {
-    /// None yet, and never more than `most` at a time.
+    /// Creates an empty set that allows at most `most` concurrent selections.
     pub(super) fn new(most: usize) -> Self {
         Self { newest: HashMap::new(), running: JoinSet::new(), most }
     }
 
-    /// Starts `work`, which is given the questions for progress and ends when they do. A selection that has the id already is
-    /// closed, and has sent its last event before the new one begins.
+    /// Starts `work`, which receives the progress requests and ends when their channel closes. An existing selection
+    /// with the same id is closed, and sends its last event before the new one starts.
     pub(super) fn open<F>(&mut self, id: u64, work: impl FnOnce(mpsc::Receiver<()>) -> F) -> Result<(), Status>
     where
         F: Future<Output = ()> + Send + 'static,
@@ -44,7 +44,7 @@ impl Selections {
         }
         let before = self.newest.remove(&id);
         let ((questions, inbox), (end, ended)) = (mpsc::channel(QUESTIONS), oneshot::channel());
-        // Boxed, because the task would have room for it twice.
+        // Boxed, because the task would otherwise reserve space for it twice.
         let work = Box::pin(work(inbox));
         let task = self.running.spawn(async move {
             if let Some(before) = before {
@@ -58,14 +58,14 @@ impl Selections {
         Ok(())
     }
 
-    /// Tells a selection to end.
+    /// Closes a selection.
     pub(super) fn close(&mut self, id: u64) {
         if let Some(selection) = self.newest.get_mut(&id) {
             selection.questions = None;
         }
     }
 
-    /// Asks a selection for progress.
+    /// Requests progress from a selection.
     pub(super) async fn ask(&self, id: u64) {
         if let Some(Selection { questions: Some(questions), .. }) = self.newest.get(&id) {
             let _ = questions.send(()).await;
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(selections.open(2, work("other")).unwrap_err().code, 429);
         selections.ask(1).await;
         assert_eq!([said.recv().await, said.recv().await], [Some(("old", "closed")), Some(("new", "progress"))]);
-        // The old one's end frees its place, and leaves the new one alone.
+        // The old selection frees its slot when it ends, without affecting the new one.
         selections.open(2, work("other")).unwrap();
         selections.ask(1).await;
         assert_eq!(said.recv().await, Some(("new", "progress")));

@@ -25,18 +25,20 @@ use super::watch;
 use crate::contract::Body;
 use crate::pipeline::{Answer, Engine, ListAnswer, PANICKED, Served};
 
-/// How large a message of a client may be: a body and its options.
+/// The maximum size of a client's message: a body and its options.
 const MAX_REQUEST: usize = 4 << 20;
 /// A chunk of a list is sent when it grows past this.
 const CHUNK: usize = 512 << 10;
-/// How long a connection lives at least; up to half as long again, so that clients spread over API servers.
+/// The minimum age at which a connection is closed; the maximum is 1.5 times this. Reconnecting spreads clients over
+/// API servers.
 const LIFE: Duration = Duration::from_secs(3600);
-/// How many lives there are. Who came at the same moment, as after a restart of a server, doesn't leave at the same moment.
+/// The number of distinct connection lifetimes, so that clients that connected together (as after a server restart) do
+/// not disconnect together.
 const LIVES: usize = 8;
 
-/// The door.
+/// The gRPC listener.
 pub(crate) struct Listener {
-    /// Where it is.
+    /// The listen address.
     pub(crate) address: SocketAddr,
     engine: Engine,
     listener: TcpListener,
@@ -51,7 +53,7 @@ struct Service {
 // === impl Door ===
 
 impl Listener {
-    /// A door over a listener.
+    /// Creates the gRPC listener on a TCP listener.
     pub(crate) fn new(engine: Engine, listener: TcpListener, tls: Arc<ServerConfig>) -> std::io::Result<Self> {
         Ok(Self { address: listener.local_addr()?, engine, listener, tls })
     }
@@ -77,10 +79,10 @@ impl Listener {
         let spread = async {
             for door in listeners.iter().cycle() {
                 let Some(connection) = incoming.next().await else { break };
-                // A server that has ended takes no more.
+                // A server that has stopped accepts no more connections.
                 let _ = door.send(connection).await;
             }
-            // The servers end by themselves.
+            // The servers stop by themselves.
             std::future::pending::<()>().await;
         };
         tokio::select! {
@@ -90,7 +92,7 @@ impl Listener {
     }
 }
 
-/// Lives that differ, each of its own part of the time.
+/// Returns distinct connection lifetimes, one from each part of the range.
 fn lives() -> Vec<Duration> {
     let part = 0.5 / LIVES as f64;
     (0..LIVES).map(|n| LIFE.mul_f64(1.0 + part * (n as f64 + rand::rng().random_range(0.0..1.0)))).collect()
@@ -174,7 +176,7 @@ impl Service {
     }
 }
 
-/// A list in chunks: the first carries the revision, the last says so.
+/// Sends a list in chunks. The first carries the revision, and the last is marked as such.
 async fn send_list(list: ListAnswer, metadata_only: bool, out: mpsc::Sender<Result<api::ListChunk, tonic::Status>>) {
     let mut chunk = api::ListChunk { revision: list.revision, ..api::ListChunk::default() };
     let mut size = 0;

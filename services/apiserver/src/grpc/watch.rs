@@ -17,11 +17,11 @@ use crate::cache::Change;
 use crate::pipeline::{Answer, Engine, WatchItem, Watcher};
 use crate::storage::read_index::ReadIndex;
 
-/// Events that may wait for the connection.
+/// The maximum number of events queued for the connection.
 const QUEUE: usize = 64;
-/// The bytes of a selection, which is names and selectors.
+/// The maximum size of a selection, which consists of names and selectors.
 const MAX_SELECTION: usize = 64 << 10;
-/// Selections that one stream may have at a time: more than a worker needs for every kind in every shard.
+/// The maximum number of concurrent selections per stream: more than a worker needs for every kind in every shard.
 const MOST_SELECTIONS: usize = 16_384;
 
 pub(super) type Events = mpsc::Receiver<Result<api::WatchEvent, tonic::Status>>;
@@ -51,7 +51,8 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut asks: tonic::Streaming<a
                         .await;
                         continue;
                     }
-                    // Who reads no answers opens nothing more: each refusal would wait with its request.
+                    // A client that does not read responses cannot open more selections. Otherwise each rejection would
+                    // wait in memory with its request.
                     drop(out.reserve().await);
                     let work = |questions| {
                         let work = select(engine.clone(), caller.clone(), id, selection, questions, out.clone());
@@ -70,7 +71,7 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut asks: tonic::Streaming<a
     events
 }
 
-/// A selection that panics ends with an error, like any other: its client would wait for events for ever.
+/// Ends a selection that panics with an error, so that its client does not wait for events forever.
 async fn guarded(work: impl Future<Output = ()>, id: u64, out: Out) {
     if AssertUnwindSafe(work).catch_unwind().await.is_err() {
         // The panic's own message is in the log.
@@ -80,7 +81,7 @@ async fn guarded(work: impl Future<Output = ()>, id: u64, out: Out) {
     }
 }
 
-/// One selection, from its request to its end.
+/// Runs one selection, from its request to its end.
 async fn select(
     engine: Engine,
     caller: Caller,
@@ -95,7 +96,7 @@ async fn select(
         Ok(request) => request,
         Err(refusal) => return refuse(&out, id, &refusal).await,
     };
-    // Boxed, because a watch that waits for events should not keep the room that opening it took.
+    // Boxed, so that a watch waiting for events does not retain the memory needed to open it.
     let watcher = match Box::pin(engine.serve(&request)).await.outcome {
         Ok(Answer::Watch(watcher)) => *watcher,
         Ok(_) => return refuse(&out, id, &Status::internal("not a watch")).await,
@@ -113,7 +114,7 @@ async fn refuse(out: &Out, id: u64, refusal: &Status) {
     let _ = out.send(Ok(error(id, refusal))).await;
 }
 
-/// Hands events on. Answers whether the client should hear that the watch ended.
+/// Forwards events. Returns whether the client should be notified that the watch ended.
 async fn follow(
     reads: &ReadIndex,
     mut watcher: Watcher,
@@ -127,7 +128,7 @@ async fn follow(
             question = questions.recv() => match question {
                 None => return true,
                 Some(()) => {
-                    // Linearizable as of the question; asked after it arrived.
+                    // Linearizable as of the progress request, because the read starts after it arrived.
                     match reads.get(tokio::time::Instant::now() + crate::contract::context::DEFAULT_TIMEOUT).await {
                         Ok(revision) => watcher.ask(revision),
                         Err(why) => {
@@ -141,7 +142,7 @@ async fn follow(
         };
         let Some(item) = item else { return true };
         let last = matches!(item, WatchItem::Error(_));
-        // Encoded only when there is room: until then all selections share the object.
+        // Encode only once there is capacity. Until then all selections share the object.
         let Ok(room) = out.reserve().await else { return false };
         room.send(Ok(event(&watcher, &item)));
         if last {
@@ -172,7 +173,7 @@ fn event(watcher: &Watcher, id: u64, item: &WatchItem, metadata_only: bool) -> a
     }
 }
 
-/// The object of the bookmark behind the initial events.
+/// The object of the bookmark that follows the initial events.
 const INITIAL_END: &[u8] = br#"{"metadata":{"annotations":{"k8s.io/initial-events-end":"true"}}}"#;
 
 fn error(id: u64, status: &Status) -> api::WatchEvent {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use trireme_kinds::{Kind, NoHooks, Registry, connect};
 use trireme_machinery::gvk::GroupVersionKind;
 
-/// All of them.
+/// The kinds of subresource request bodies.
 pub(crate) struct Bodies {
     /// `authentication.k8s.io/v1` TokenRequest.
     pub(crate) token_request: Arc<Kind>,
@@ -27,7 +27,7 @@ impl Bodies {
     }
 }
 
-/// The kind of a body that no resource has, by its name; None if there is no such type.
+/// Looks up the kind of a body that belongs to no resource. Returns `None` if there is no such type.
 pub(crate) fn of(registry: &Registry, gvk: &GroupVersionKind) -> Option<Arc<Kind>> {
     let package = if gvk.group.is_empty() { "core" } else { gvk.group.split('.').next()? };
     let kind = registry.by_kind(&gvk.group, &gvk.version, &gvk.kind);
@@ -36,7 +36,7 @@ pub(crate) fn of(registry: &Registry, gvk: &GroupVersionKind) -> Option<Arc<Kind
 
 fn body(registry: &Registry, group: &str, package: &str, name: &str) -> Option<Arc<Kind>> {
     let ty = registry.schema().find(&format!("io.k8s.api.{package}.v1.{name}"))?;
-    // Everything that a resource has besides is left empty.
+    // The resource-specific fields are left empty.
     let like = registry.iter().next()?;
     Some(Arc::new(Kind {
         group: group.to_owned(),

@@ -12,18 +12,18 @@ use super::options::{Validation, WriteOptions, media_type};
 use super::{extent, revision_data, text};
 use crate::contract::{Context, Request};
 
-/// What a body of an object may come as.
+/// The accepted content types of an object body.
 const ACCEPTED: [&str; 3] = ["application/json", "application/yaml", PROTOBUF];
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// Reads the request's body as an object of `kind`: decoded, defaulted, with what is odd about it said as
-/// `fieldValidation` wants it.
+/// Decodes and defaults the request's body as an object of `kind`. Unknown and duplicate fields are reported as
+/// `fieldValidation` specifies.
 pub fn body(context: &Context, kind: &Kind, request: &Request) -> Result<Value, Status> {
     let options = WriteOptions::read(request, "CreateOptions")?;
     object(context, kind, request, options.validation)
 }
 
-/// The same with the options read before.
+/// Decodes the body using options that are already parsed.
 pub(crate) fn object(
     context: &Context,
     kind: &Kind,
@@ -44,7 +44,8 @@ pub(crate) fn object(
     }
     let odd = match format(&request.content_type) {
         Ok(Format::Json) => text::in_order(&request.body, duplicates, unknown),
-        // Of YAML all duplicates are told first, and then the fields of the JSON that was made of it, sorted.
+        // For YAML, all duplicates are reported first, followed by the unknown fields of the converted JSON in sorted
+        // order.
         _ => duplicates.into_iter().chain(unknown).collect(),
     };
     match validation {
@@ -60,7 +61,7 @@ pub(crate) fn object(
     Ok(value)
 }
 
-/// `managedFields: []` takes all managers from a built-in object, as `[{}]` does. Only the latter outlasts decoding.
+/// `managedFields: []` clears a built-in object's managers, as `[{}]` does. Only the latter survives decoding.
 pub(crate) fn keep_reset(kind: &Kind, sent: &mut Value) {
     if kind.custom.is_none()
         && let Some(Value::Array(managers)) = tree::get_mut(sent, &["metadata", "managedFields"])
@@ -70,34 +71,35 @@ pub(crate) fn keep_reset(kind: &Kind, sent: &mut Value) {
     }
 }
 
-/// Sets the defaults of the request's decoded object. They see what was sent empty, and so will the kind's rules.
+/// Applies defaults to the request's decoded object. The defaults, and later the kind's rules, see which fields were
+/// sent empty.
 pub(crate) fn complete(context: &Context, kind: &Kind, value: &mut Value, empties: Empties) {
     empties.put_back(value);
     kind.default(value);
     context.sent_empty(empties);
 }
 
-/// What upstream says of a body that nests deeper than it reads.
+/// Upstream's message for a body that exceeds its nesting limit.
 pub(crate) const TOO_DEEP: &str = "invalid character '{' exceeded max depth";
 
-/// 400: an object would nest deeper than it can be kept.
+/// 400: the object would be nested too deeply to store.
 pub(crate) fn too_deep() -> Status {
     Status::bad_request(format!("the object exceeded max depth of {}", codec::KEPT_DEPTH))
 }
 
-/// Whether something of a body was cut off that decoding kept: only where fields are free does anything nest so deep, and
-/// there it would be lost.
+/// Whether parsing truncated a part of the body that decoding kept. Only free-form fields nest that deeply, and their
+/// data would be lost.
 pub(crate) fn is_cut_off(value: &Value) -> bool {
-    // The null that stands for what was cut off may have been dropped, and the map around it then too.
+    // The null that replaces the truncated part may have been dropped, and its enclosing map with it.
     extent::reaches(value, codec::KEPT_DEPTH - 2)
 }
 
-/// Decodes an object of the right type, and tells of the fields that were dropped. No defaults.
+/// Decodes an object of the right type, and returns the dropped fields. Applies no defaults.
 pub(crate) fn decode(kind: &Kind, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
     Ok(completed(kind, kind.decode(value, strictness)?))
 }
 
-/// The same of what a strategic merge patch has put together.
+/// Decodes the result of a strategic merge patch in the same way.
 pub(crate) fn restore(kind: &Kind, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
     Ok(completed(kind, kind.restore(value, strictness)?))
 }
@@ -106,7 +108,7 @@ fn completed(kind: &Kind, (mut value, unknown): (Value, Vec<String>)) -> (Value,
     if let Value::Object(map) = &mut value {
         map.insert("apiVersion".to_owned(), Value::String(kind.api_version()));
         map.insert("kind".to_owned(), Value::String(kind.kind.clone()));
-        // The options of a stream have none.
+        // The options of a stream have no metadata.
         if kind.custom.is_some() || kind.schema.field(kind.ty, "metadata").is_some() {
             map.entry("metadata").or_insert_with(|| Value::Object(serde_json::Map::new()));
         }
@@ -114,7 +116,7 @@ fn completed(kind: &Kind, (mut value, unknown): (Value, Vec<String>)) -> (Value,
     (value, unknown)
 }
 
-/// Reads the body of a request, whatever is in it.
+/// Parses a request's body, whatever type it contains.
 pub(crate) fn parse(kind: &Kind, request: &Request) -> Result<Parsed, Status> {
     let body = &request.body;
     if media_type(&request.content_type) == PROTOBUF {
@@ -124,7 +126,7 @@ pub(crate) fn parse(kind: &Kind, request: &Request) -> Result<Parsed, Status> {
         let mut value = if named == (kind.api_version().as_str(), kind.kind.as_str()) {
             protobuf::decode(&kind.schema, kind.ty, unknown.raw).map_err(refused)?
         } else {
-            // What it is decides its refusal.
+            // The declared type determines the error.
             Value::Object(serde_json::Map::new())
         };
         value["apiVersion"] = Value::String(unknown.api_version);
@@ -143,7 +145,7 @@ pub(crate) fn format(content_type: &str) -> Result<Format, Status> {
     }
 }
 
-/// The type that the object names has to be the one that the path wants.
+/// Checks that the object's declared type is the one that the path requires.
 fn check_type(kind: &Kind, value: &Value, body: &[u8]) -> Result<(), Status> {
     let (api_version, named) =
         codec::version_kind(value).map_err(|error: Error| codec::unrecognized(&kind.kind, &error, body))?;
@@ -165,7 +167,7 @@ fn check_type(kind: &Kind, value: &Value, body: &[u8]) -> Result<(), Status> {
     Err(codec::cannot_be_handled(&found, &kind.kind, &why))
 }
 
-/// Why an object of another type is not one of this kind. `scheme` is what upstream calls the register it looks in.
+/// The message for an object of another type than this kind. `scheme` is upstream's name for the scheme it searches.
 pub(crate) fn wrong_type(kind: &Kind, api_version: &str, named: &str, scheme: &str) -> String {
     let (group, version) = split_api_version(api_version);
     let Some(other) = Registry::builtin().by_kind(group, version, named) else {

@@ -14,12 +14,12 @@ use crate::contract::Request;
 
 const KIND: &str = "DeleteOptions";
 const TYPE: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
-/// The version that a body has which names none.
+/// The default API version of a body.
 const VERSION: &str = "meta.k8s.io/v1";
-/// What upstream calls the register that it looks for the kind in.
+/// Upstream's name for the scheme in which it looks up the kind.
 const SCHEME: &str = "pkg/runtime/scheme.go:111";
 
-/// What that register has besides DeleteOptions: in any version, and in [`VERSION`] alone.
+/// The scheme's other kinds besides DeleteOptions: those in any version, and those only in [`VERSION`].
 const UNVERSIONED: [&str; 7] =
     ["CreateOptions", "UpdateOptions", "Status", "APIVersions", "APIGroupList", "APIGroup", "APIResourceList"];
 const VERSIONED: [&str; 8] = [
@@ -62,7 +62,7 @@ fn parse_error(error: &Error) -> String {
     }
 }
 
-/// DeleteOptions may come in any version; no other kind may.
+/// DeleteOptions are accepted in any version. No other kind is accepted.
 fn check_type(api_version: &str, kind: &str, body: &[u8]) -> Result<(), Status> {
     if api_version.matches('/').count() > 1 {
         return Err(Status::bad_request(format!("unexpected GroupVersion string: {api_version}")));
@@ -99,7 +99,7 @@ mod tests {
         })
     }
 
-    /// What upstream's own codec says of the same bodies.
+    /// The messages of upstream's own codec for the same bodies.
     #[test]
     fn what_is_no_delete_options_is_refused() {
         for (body, told) in [

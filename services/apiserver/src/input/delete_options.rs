@@ -10,17 +10,17 @@ use super::delete_body;
 use super::options::{check_dry_run, flag, integer, refuse};
 use crate::contract::Request;
 
-/// The option that deletes what can't be read.
+/// The option that deletes an unreadable object.
 pub(crate) const UNSAFE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
-/// What becomes of the dependents of a deleted object.
+/// What happens to the dependents of a deleted object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Propagation {
-    /// They stay.
+    /// They are kept.
     Orphan,
-    /// They go later.
+    /// They are deleted afterwards.
     Background,
-    /// They go first.
+    /// They are deleted first.
     Foreground,
 }
 
@@ -29,15 +29,15 @@ pub(crate) enum Propagation {
 pub(crate) struct DeleteOptions {
     /// Do everything but delete.
     pub(crate) dry_run: bool,
-    /// Seconds until it is gone for good.
+    /// The grace period in seconds.
     pub(crate) grace: Option<i64>,
     /// The uid it must have.
     pub(crate) uid: Option<String>,
     /// The resourceVersion it must have.
     pub(crate) resource_version: Option<String>,
-    /// The old form of the propagation.
+    /// The legacy form of the propagation policy.
     pub(crate) orphan_dependents: Option<bool>,
-    /// What becomes of its dependents.
+    /// The propagation policy.
     pub(crate) propagation: Option<Propagation>,
     /// Whether [`UNSAFE`] is set.
     pub(crate) is_unsafe: bool,
@@ -59,7 +59,7 @@ impl Propagation {
 // === impl DeleteOptions ===
 
 impl DeleteOptions {
-    /// Of a delete or a deletecollection. With a body the query is not looked at.
+    /// Reads the options of a delete or deletecollection. If there is a body, the query is ignored.
     pub(crate) fn read(request: &Request) -> Result<Self, Status> {
         let options = Self::from_value(&delete_body::read(request)?.map_or_else(|| of_query(request), Ok)?)?;
         if options.is_unsafe && request.info.verb == "deletecollection" {
@@ -84,7 +84,7 @@ impl DeleteOptions {
         })
     }
 
-    /// As an object, which those get who are asked about the deletion.
+    /// Returns the options as the object that admission receives.
     pub(crate) fn object(&self) -> Value {
         of_fields([
             (&["gracePeriodSeconds"], json!(self.grace)),
@@ -97,7 +97,7 @@ impl DeleteOptions {
     }
 }
 
-/// The DeleteOptions object that a query stands for.
+/// Builds the DeleteOptions object for a query.
 fn of_query(request: &Request) -> Result<Value, Status> {
     Ok(of_fields([
         (&["gracePeriodSeconds"], json!(integer(request, "gracePeriodSeconds")?)),
@@ -110,7 +110,7 @@ fn of_query(request: &Request) -> Result<Value, Status> {
     ]))
 }
 
-/// A DeleteOptions object with those of the fields that are not null.
+/// Builds a DeleteOptions object from the non-null fields.
 fn of_fields<const N: usize>(fields: [(&[&str], Value); N]) -> Value {
     let mut object = json!({"kind": "DeleteOptions", "apiVersion": "meta.k8s.io/v1"});
     for (path, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {

@@ -6,14 +6,15 @@
 use serde_json::Value;
 use trireme_machinery::status::Status;
 
-/// The most bytes that all paths of an object have together: 200,000 values at paths of 300 bytes stay below it.
+/// The maximum total length of all paths in an object. 200,000 values at 300-byte paths fit within it.
 const MAX_PATH_BYTES: usize = 64 << 20;
-/// The most objects in lists. An empty one is two bytes of a body, and hundreds once it has the fields that always stand.
+/// The maximum number of objects in lists. An empty one takes two bytes in a body, but hundreds once its always-present
+/// fields are added.
 const MAX_ITEMS: usize = 100_000;
-/// What a step of a path counts beside its key.
+/// The bytes counted per path segment in addition to its key.
 const STEP: usize = 2;
 
-/// Whether anything lies so many levels deep.
+/// Whether the value is nested at least this deeply.
 pub(crate) fn reaches(value: &Value, depth: usize) -> bool {
     depth == 0
         || match value {
@@ -23,7 +24,8 @@ pub(crate) fn reaches(value: &Value, depth: usize) -> bool {
         }
 }
 
-/// 413 for an object that extends too far. One that does so already (`old`) may stay so, and lose its finalizers.
+/// Returns 413 for an object that exceeds the limits. An object that already does (`old`) may continue to, so that its
+/// finalizers can be removed.
 pub(crate) fn check(new: &Value, old: Option<&Value>) -> Result<(), Status> {
     let limit = |what: &str, most: usize, measure: fn(&Value) -> usize| {
         let found = measure(new);
@@ -36,7 +38,7 @@ pub(crate) fn check(new: &Value, old: Option<&Value>) -> Result<(), Status> {
     limit("objects in lists", MAX_ITEMS, items)
 }
 
-/// A null among them is decoded as an empty object.
+/// Counts the objects in lists. A null among them is decoded as an empty object.
 fn items(value: &Value) -> usize {
     match value {
         Value::Array(list) => {
@@ -47,7 +49,7 @@ fn items(value: &Value) -> usize {
     }
 }
 
-/// Of a value whose own path has `own` bytes, and of all within it.
+/// The total path length of a value, whose own path has `own` bytes, and of everything in it.
 fn path_bytes(value: &Value, own: usize) -> usize {
     let within: usize = match value {
         Value::Array(list) => list.iter().map(|item| path_bytes(item, own + STEP)).sum(),

@@ -12,7 +12,7 @@ use trireme_machinery::status::{Reason, Status};
 
 use crate::contract::Request;
 
-/// What a list may show.
+/// The `resourceVersionMatch` of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Match {
     /// The state at exactly the revision.
@@ -24,54 +24,54 @@ pub(crate) enum Match {
 /// ListOptions, of a list or a watch.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ListOptions {
-    /// The label selector as it came.
+    /// The unparsed label selector.
     pub(crate) label_selector: String,
-    /// The field selector as it came.
+    /// The unparsed field selector.
     pub(crate) field_selector: String,
-    /// The selector of shards as it came; empty for all.
+    /// The unparsed shard selector; empty selects all shards.
     pub(crate) shard_selector: String,
-    /// Whether bookmarks are welcome.
+    /// Whether the client allows bookmarks.
     pub(crate) bookmarks: bool,
-    /// The revision: none, 0 (anything), or one.
+    /// The revision: unset, 0 (any), or a specific one.
     pub(crate) revision: Option<u64>,
-    /// How the revision is meant.
+    /// How the revision is matched.
     pub(crate) matching: Option<Match>,
-    /// How long it may take, or how long a watch stands.
+    /// The timeout of a list, or the duration of a watch.
     pub(crate) timeout: Option<Duration>,
-    /// How many objects; 0 is all.
+    /// The maximum number of objects; 0 is unlimited.
     pub(crate) limit: usize,
-    /// Where to go on.
+    /// The continue token.
     pub(crate) continue_token: String,
-    /// Whether a watch begins with the objects there are.
+    /// Whether a watch starts with the existing objects.
     pub(crate) initial_events: Option<bool>,
 }
 
-/// What creates, updates and patches take.
+/// The options of a create, update or patch.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WriteOptions {
     /// Do everything but write.
     pub(crate) dry_run: bool,
-    /// Who owns the fields that are set; empty: the client's name.
+    /// The manager of the fields that are set. If empty, the client's name is used.
     pub(crate) field_manager: String,
-    /// What unknown and duplicate fields get.
+    /// How unknown and duplicate fields are handled.
     pub(crate) validation: Validation,
-    /// The same as it came; empty where it was left open.
+    /// The unparsed `fieldValidation`; empty if unspecified.
     pub(crate) field_validation: String,
     /// Take fields over from other managers (apply only).
     pub(crate) force: bool,
-    /// Whether it is an apply: what is written says already who owns it.
+    /// Whether it is an apply, whose object already has its managed fields.
     pub(crate) owned: bool,
 }
 
-/// What unknown and duplicate fields get.
+/// How unknown and duplicate fields are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Validation {
-    /// Nothing.
+    /// They are ignored.
     Ignore,
-    /// A warning.
+    /// They cause a warning.
     #[default]
     Warn,
-    /// A refusal.
+    /// They cause an error.
     Strict,
 }
 
@@ -198,7 +198,8 @@ impl WriteOptions {
         })
     }
 
-    /// As an object of that kind, which those get who are asked about the write. A patch is a create or an update to them.
+    /// Returns the options as an object of that kind, which admission receives. Admission sees a patch as a create or
+    /// an update.
     pub(crate) fn object(&self, kind: &str) -> Value {
         let mut object = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
         if self.dry_run {
@@ -216,7 +217,7 @@ impl WriteOptions {
 // === impl Validation ===
 
 impl Validation {
-    /// How much decoding has to say.
+    /// The decoding strictness that this level needs.
     pub(crate) fn strictness(self) -> Strictness {
         match self {
             Self::Ignore => Strictness::Ignore,
@@ -225,7 +226,7 @@ impl Validation {
     }
 }
 
-/// All values are shown if one is wrong.
+/// Validates `dryRun`. If one value is invalid, the error lists all of them.
 pub(super) fn check_dry_run<'a>(values: impl Iterator<Item = &'a str>) -> ErrorList {
     let values: Vec<&str> = values.collect();
     if values.iter().all(|value| *value == "All") {
@@ -246,7 +247,7 @@ pub(crate) fn media_type(content_type: &str) -> &str {
     content_type.split(';').next().unwrap_or_default().trim()
 }
 
-/// A boolean of the query as Kubernetes reads it: anything but `false` and `0` is true.
+/// Parses a boolean query parameter as Kubernetes does: anything but `false` and `0` is true.
 pub(crate) fn flag(request: &Request, name: &str) -> Option<bool> {
     request.param(name).map(|value| !(value.eq_ignore_ascii_case("false") || value == "0"))
 }
@@ -267,7 +268,7 @@ fn parse_integer(text: &str) -> Result<i64, Status> {
     })
 }
 
-/// A resourceVersion of the query.
+/// Parses a resourceVersion query parameter.
 pub(crate) fn revision(text: &str) -> Result<Option<u64>, Status> {
     if text.is_empty() {
         return Ok(None);
@@ -279,12 +280,12 @@ pub(crate) fn revision(text: &str) -> Result<Option<u64>, Status> {
     parse_unsigned(text).map(Some).map_err(refused)
 }
 
-/// The same of a list: only lists have a good word for it.
+/// Parses a list's resourceVersion. Only lists have a descriptive error for it.
 fn list_revision(text: &str) -> Result<Option<u64>, Status> {
     revision(text).map_err(|refusal| Status::bad_request(format!("invalid resource version: {}", refusal.message)))
 }
 
-/// A number as Go's `strconv.ParseUint` reads it.
+/// Parses a number like Go's `strconv.ParseUint`.
 pub(crate) fn parse_unsigned(text: &str) -> Result<u64, String> {
     let quoted = go::quote(text);
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -13,7 +13,7 @@ use trireme_machinery::path::Path;
 
 use crate::contract::{Context, Stored};
 
-/// The field that is kept as it was written.
+/// The field whose original text is preserved.
 pub(crate) const DATA: &str = "data";
 
 #[derive(Deserialize)]
@@ -26,7 +26,8 @@ fn minds(kind: &Kind) -> bool {
     kind.group == "apps" && kind.plural == "controllerrevisions"
 }
 
-/// The text of the data in an object's JSON, if its kind minds. It is on one line, as an event of a watch has to be.
+/// Returns the text of the data in an object's JSON, if its kind preserves it. The text is on one line, as a watch
+/// event must be.
 pub(crate) fn of(kind: &Kind, json: &[u8]) -> Option<String> {
     if !minds(kind) {
         return None;
@@ -35,7 +36,7 @@ pub(crate) fn of(kind: &Kind, json: &[u8]) -> Option<String> {
     Some(revision.data.get().replace(['\r', '\n'], " "))
 }
 
-/// The text that is to be stored when `old` becomes `new`, if it is another than we would print.
+/// Returns the text to store when `old` becomes `new`, if it differs from this server's own serialization.
 pub(crate) fn kept(context: &Context, kind: &Kind, old: Option<&Stored>, new: Option<&Value>) -> Option<String> {
     if !minds(kind) {
         return None;
@@ -44,21 +45,21 @@ pub(crate) fn kept(context: &Context, kind: &Kind, old: Option<&Stored>, new: Op
         Some(stored) => of(kind, &stored.body)?,
         None => context.wording()?,
     };
-    // Plugins may have changed what was sent.
+    // Admission plugins may have changed the submitted data.
     let is_it = has_blanks(&text) && says(&text, new?.get(DATA)?);
     is_it.then_some(text)
 }
 
-/// The refusal of data that says what it said, in other words.
+/// The error for data that has the same value but different text.
 pub(crate) fn changed(context: &Context, kind: &Kind, new: &Value, stored: &Stored) -> Option<field::Error> {
     if context.internal || !minds(kind) {
         return None;
     }
     let (old, data) = (of(kind, &stored.body)?, new.get(DATA)?);
-    // A patch changes what upstream has printed, and that without blanks.
+    // A patch applies to upstream's serialization, which has no whitespace.
     let sent = if context.info.verb == "patch" { data.to_string() } else { context.wording()? };
     let is_reworded = old != sent && (has_blanks(&old) || has_blanks(&sent));
-    // Other data is refused by its kind.
+    // The kind's own validation rejects different data.
     (is_reworded && says(&old, data)).then(|| field::invalid(&Path::new(DATA), data, "field is immutable"))
 }
 
@@ -66,7 +67,7 @@ fn says(text: &str, data: &Value) -> bool {
     deep::from_slice::<Value>(text.as_bytes()).is_ok_and(|said| said == *data)
 }
 
-/// Whether there are blanks in a JSON text that mean nothing.
+/// Whether a JSON text contains insignificant whitespace.
 fn has_blanks(json: &str) -> bool {
     let (mut quoted, mut escaped) = (false, false);
     json.bytes().any(|byte| {

@@ -16,20 +16,20 @@ use sha2::{Digest, Sha512};
 
 use crate::contract::Body;
 
-/// How much is made at once for a client that does not take it compressed.
+/// The chunk size for decompressing for a client that does not accept gzip.
 const CHUNK: usize = 64 << 10;
 
-/// The head of a stream of gzip (RFC 1952): deflated, without a name or a time, by an unknown system.
+/// A gzip header (RFC 1952): deflate, no name or time, unknown OS.
 const HEAD: &[u8] = &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
-/// A last block of deflate (RFC 1951) with nothing in it.
+/// An empty final deflate block (RFC 1951).
 const LAST_BLOCK: [u8; 2] = [3, 0];
 
-/// Some text of a document, and its hash.
+/// A fragment of a document, and its hash.
 #[derive(Debug)]
 pub(super) struct Part {
     hash: [u8; 64],
     sum: Crc,
-    /// Whole blocks, none of which is the last: another part may follow.
+    /// Complete, non-final deflate blocks, so that another part can follow.
     deflated: Bytes,
 }
 
@@ -38,18 +38,18 @@ pub(super) struct Part {
 pub(super) struct CompressedDocument {
     pub(super) hash: String,
     pub(super) content_type: &'static str,
-    /// A stream of gzip, in pieces.
+    /// A gzip stream, in pieces.
     compressed: Vec<Bytes>,
 }
 
 // === impl Part ===
 
 impl Part {
-    /// Keeps what is written.
+    /// Compresses what `write` writes.
     pub(super) fn written(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Arc<Self> {
         let encoder = DeflateEncoder::new(Vec::new(), Compression::default());
         let mut tee = Tee { digest: Sha512::new(), sum: Crc::new(), encoder };
-        // Nothing that is written to memory fails.
+        // Writing to memory cannot fail.
         let mut buffered = io::BufWriter::with_capacity(CHUNK, &mut tee);
         let written = write(&mut buffered).and_then(|()| buffered.flush());
         debug_assert!(written.is_ok());
@@ -58,7 +58,7 @@ impl Part {
         Arc::new(Self { hash: tee.digest.finalize().into(), sum: tee.sum, deflated })
     }
 
-    /// Keeps a text.
+    /// Compresses a text.
     pub(super) fn text(text: &[u8]) -> Arc<Self> {
         Self::written(|out| out.write_all(text))
     }
@@ -67,12 +67,12 @@ impl Part {
 // === impl Kept ===
 
 impl CompressedDocument {
-    /// Encodes a document as JSON. It is made of texts and values, which always have an encoding.
+    /// Encodes a document as JSON. It consists of strings and values, so encoding cannot fail.
     pub(super) fn json(document: &impl Serialize) -> Self {
         Self::of("application/json", &[Part::written(|out| serde_json::to_writer(out, document).map_err(Into::into))])
     }
 
-    /// The document that these parts make, one after another.
+    /// Concatenates parts into a document.
     pub(super) fn of(content_type: &'static str, parts: &[Arc<Part>]) -> Self {
         let hash = match parts {
             [one] => hex::encode_upper(one.hash),
@@ -96,7 +96,7 @@ impl CompressedDocument {
         Body::Stream(Box::pin(stream::iter(self.compressed.clone().into_iter().map(Ok))))
     }
 
-    /// Its bytes, made piece by piece as the client takes it: who takes nothing costs next to nothing.
+    /// The uncompressed body, decompressed as the client reads it, so that a stalled client costs almost nothing.
     pub(super) fn plain(&self) -> Body {
         Body::Stream(Box::pin(stream::iter(self.pieces())))
     }
@@ -105,16 +105,16 @@ impl CompressedDocument {
         Pieces { decoder: GzDecoder::new(Joined { pieces: self.compressed.clone().into_iter(), now: Bytes::new() }) }
     }
 
-    /// All of its bytes.
+    /// The whole uncompressed document.
     pub(super) fn bytes(&self) -> Vec<u8> {
         let mut all = Vec::new();
-        // What was compressed here can be read.
+        // Data compressed here always decompresses.
         _ = self.pieces().decoder.read_to_end(&mut all);
         all
     }
 }
 
-/// Writes to all three.
+/// Writes to all three sinks.
 struct Tee {
     digest: Sha512,
     sum: Crc,
@@ -129,13 +129,13 @@ impl Write for Tee {
         Ok(bytes.len())
     }
 
-    /// Ends the block at a whole byte.
+    /// Ends the block at a byte boundary.
     fn flush(&mut self) -> io::Result<()> {
         self.encoder.flush()
     }
 }
 
-/// Reads pieces one after another.
+/// Reads pieces in sequence.
 struct Joined {
     pieces: std::vec::IntoIter<Bytes>,
     now: Bytes,
@@ -183,7 +183,7 @@ mod tests {
         let kept = CompressedDocument::of("application/json", &parts);
         let whole = texts.concat();
         assert_eq!(kept.bytes(), whole);
-        // By who knows nothing of pieces: the sums at the end are checked, and nothing may be behind them.
+        // Decode it as one ordinary stream: the trailing checksums are verified, and nothing may follow them.
         let stream = kept.compressed.concat();
         let mut read = Vec::new();
         let mut decoder = flate2::bufread::GzDecoder::new(&stream[..]);

@@ -2,11 +2,11 @@
 
 use serde_json::{Map, Value, json};
 
-/// What is the same in both versions of an operation.
+/// The operation fields that are the same in both OpenAPI versions.
 const OPERATION: [&str; 6] = ["description", "externalDocs", "tags", "summary", "deprecated", "operationId"];
 const METHODS: [&str; 7] = ["get", "put", "post", "delete", "options", "head", "patch"];
 const PARAMETER: [&str; 5] = ["name", "description", "in", "required", "allowEmptyValue"];
-/// What a parameter says of its value, without a schema.
+/// The fields that describe the value of a parameter without a schema.
 const VALUE: [&str; 3] = ["type", "format", "uniqueItems"];
 
 /// The document with these definitions and paths.
@@ -91,7 +91,7 @@ fn schema(given: &Value) -> Value {
         };
         converted.insert(key.clone(), value);
     }
-    // Beside a reference nothing else counts.
+    // Siblings of a reference are ignored.
     if converted.len() > 1
         && let Some(reference) = converted.remove("$ref")
     {

@@ -9,7 +9,7 @@ use trireme_kinds::Kind;
 use super::schemas::{Dialect, META, STATUS, Schemas, names_of};
 use crate::describe::describe;
 
-/// A type whose descriptions of the fields that all objects have fit any kind.
+/// A type whose descriptions of the common object fields suit any kind.
 const OBJECT: &str = "io.k8s.api.core.v1.ConfigMap";
 const CONVENTIONS: &str = "https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md";
 
@@ -17,7 +17,7 @@ const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
 const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 const INT_OR_STRING: &str = "x-kubernetes-int-or-string";
 
-/// The types of a kind's objects and lists with their names; `version` is what the definition says of the kind's version.
+/// The named types of a kind's objects and lists. `version` is the definition's entry for the kind's version.
 pub(super) fn types(kind: &Kind, version: &Value, schemas: &mut Schemas<'_>) -> [(String, Value); 2] {
     let (own, list) = names_of(kind);
     let selectable: Vec<Value> = version["selectableFields"]
@@ -54,11 +54,11 @@ pub(super) fn types(kind: &Kind, version: &Value, schemas: &mut Schemas<'_>) -> 
     [(own, object), (list, marked(lists, &kind.list_kind))]
 }
 
-/// The schema of an object, from what the definition says of it.
+/// An object's schema, built from the one in its definition.
 fn object(written: &Value, schemas: &mut Schemas<'_>) -> Value {
     let v2 = schemas.dialect() == Dialect::V2;
     let Value::Object(mut schema) = written.clone() else { return json!({"type": "object"}) };
-    // With any property at all, kubectl would take all others for wrong.
+    // If any property were listed, kubectl would reject all others.
     if v2 && is(&schema, PRESERVE) {
         return json!({"type": "object"});
     }
@@ -76,7 +76,7 @@ fn is(schema: &Map<String, Value>, key: &str) -> bool {
     schema.get(key) == Some(&Value::Bool(true))
 }
 
-/// The schemas of what is within a value.
+/// The subschemas of a schema.
 fn within(schema: &mut Map<String, Value>) -> impl Iterator<Item = &mut Map<String, Value>> {
     schema.iter_mut().flat_map(|(key, value)| schemas_under(key, value)).filter_map(Value::as_object_mut)
 }
@@ -89,7 +89,7 @@ fn schemas_under<'a>(key: &str, value: &'a mut Value) -> Vec<&'a mut Value> {
     }
 }
 
-/// Leaves out what Swagger 2.0 does not know, and what kubectl misunderstands in it.
+/// Removes what Swagger 2.0 does not support and what kubectl misinterprets in it.
 fn reduce(schema: &mut Map<String, Value>) {
     let (nullable, preserves) = (is(schema, "nullable"), is(schema, PRESERVE));
     schema.retain(|key, _| match key.as_str() {
@@ -113,7 +113,7 @@ fn reduce(schema: &mut Map<String, Value>) {
     within(schema).for_each(reduce);
 }
 
-/// Says of a number or text that it is one of both, where only the extension does.
+/// Spells out int-or-string as a choice of two types where only the extension declares it.
 fn unfold(schema: &mut Map<String, Value>) {
     let both = json!([{"type": "integer"}, {"type": "string"}]);
     let first = schema.get("allOf").and_then(|all| all.get(0)?.get("anyOf"));
@@ -128,10 +128,10 @@ fn unfold(schema: &mut Map<String, Value>) {
     within(schema).for_each(unfold);
 }
 
-/// Gives every object of Kubernetes within an object what such a one has.
+/// Adds the common object fields to every embedded Kubernetes resource.
 fn complete(schema: &mut Map<String, Value>, schemas: &mut Schemas<'_>) {
     within(schema).for_each(|schema| complete(schema, schemas));
-    // With any property at all, kubectl would take all others for wrong.
+    // If any property were listed, kubectl would reject all others.
     if !is(schema, EMBEDDED) || (schemas.dialect() == Dialect::V2 && is(schema, PRESERVE)) {
         return;
     }
@@ -160,7 +160,7 @@ fn text(field: &str) -> Value {
 
 fn metadata(like: &str, name: &str, schemas: &mut Schemas<'_>) -> Value {
     let reference = schemas.refer(&format!("{META}.{name}"));
-    // Beside a reference nothing else counts in 3.0, so it stands in a list of one.
+    // Siblings of a reference are ignored in 3.0, so the reference is wrapped in `allOf`.
     let schema = if schemas.dialect() == Dialect::V3 { json!({"allOf": [reference]}) } else { reference };
     described(schema, like, "metadata")
 }

@@ -6,7 +6,7 @@ use super::*;
 
 const GVK: &str = r#""x-kubernetes-group-version-kind": [{"group": "bar.k8s.io", "kind": "Foo", "version": "v1"}]"#;
 
-/// The types of a kind whose objects have this schema, without the texts that all have.
+/// The published types of a kind with this schema, without the common descriptions.
 fn published(schema: &str, dialect: Dialect) -> (Value, Value) {
     let names = json!({"plural": "foos", "singular": "foo", "kind": "Foo", "listKind": "FooList"});
     let version = json!({
@@ -29,7 +29,7 @@ fn published(schema: &str, dialect: Dialect) -> (Value, Value) {
     (object, lists)
 }
 
-/// `properties` beside those that every object has.
+/// An object with `properties` in addition to the common ones.
 fn object(properties: &str, dialect: Dialect) -> Value {
     let reference = format!(r#"{{"$ref": "{}{META}.ObjectMeta"}}"#, dialect.prefix());
     let metadata = if dialect == Dialect::V3 { format!(r#"{{"allOf": [{reference}]}}"#) } else { reference };

@@ -18,30 +18,30 @@ pub(super) struct Encoded(BTreeMap<String, Box<RawValue>>);
 impl Encoded {
     /// Adds a part, or replaces it.
     pub(super) fn put(&mut self, key: String, part: &Value) {
-        // A value whose keys are text, as all are, has an encoding.
+        // Encoding cannot fail, because all keys are strings.
         if let Ok(text) = to_raw_value(part) {
             self.0.insert(key, text);
         }
     }
 
-    /// Adds a part that is not there yet.
+    /// Adds a part unless it exists.
     pub(super) fn put_once(&mut self, key: &str, part: &Value) {
         if !self.0.contains_key(key) {
             self.put(key.to_owned(), part);
         }
     }
 
-    /// Gives each part as a value, one after another.
+    /// Decodes the parts one at a time.
     pub(super) fn each(&self, mut part: impl FnMut(&str, Value)) {
         for (key, text) in &self.0 {
-            // What was a value is one again.
+            // An encoded value always decodes.
             if let Ok(value) = deep::from_slice(text.get().as_bytes()) {
                 part(key, value);
             }
         }
     }
 
-    /// Whether there is no part.
+    /// Whether there are no parts.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -51,7 +51,7 @@ impl Encoded {
         self.0.keys().map(String::as_str)
     }
 
-    /// Writes the entries of an object that has more: each has a comma in front, but for the `first` of all.
+    /// Writes the entries into an enclosing JSON object. Each is preceded by a comma, except the object's `first`.
     pub(super) fn entries(&self, mut first: bool, out: &mut dyn Write) -> io::Result<()> {
         for (key, text) in &self.0 {
             if !std::mem::take(&mut first) {

@@ -13,32 +13,32 @@ use crate::contract::{Reader as _, Stored};
 use crate::error::Error;
 use crate::openapi::Remotes;
 
-/// Where kinds are found, and the definitions with their schemas.
+/// The sources of kinds, and of the definitions with their schemas.
 pub(super) struct Sources {
     reader: CacheReader,
     definitions: Arc<Kind>,
     remotes: Arc<ArcSwap<Remotes>>,
 }
 
-/// What there is at one time.
+/// A snapshot of the sources.
 #[derive(Clone)]
 pub(super) struct Moment {
     pub(super) kinds: Arc<Registry>,
-    /// The edition of the definitions. Their kinds may be seen before they are.
+    /// The version of the definitions. Their kinds may become visible before they do.
     definitions: u64,
     pub(super) remotes: Arc<Remotes>,
 }
 
-/// A custom resource, and the definition that has its schema.
+/// A custom resource and the definition that holds its schema.
 pub(super) struct Custom {
     pub(super) kind: Arc<Kind>,
     definition: Arc<Stored>,
 }
 
-/// Something that is made of what there is.
+/// A value derived from the current sources.
 pub(super) struct Latest<T> {
     made: ArcSwapOption<Made<T>>,
-    /// Held by who makes it.
+    /// Held during a rebuild.
     making: Mutex<()>,
 }
 
@@ -87,12 +87,12 @@ impl Moment {
 // === impl Custom ===
 
 impl Custom {
-    /// What it is known by: what is made of it stays as it is while this does.
+    /// Its identity. Anything derived from it stays valid while this is unchanged.
     pub(super) fn id(&self) -> (GroupVersionResource, i64) {
         (self.kind.gvr(), self.definition.revision)
     }
 
-    /// What its definition says of its version.
+    /// The definition's entry for its version.
     pub(super) fn version(&self) -> Value {
         let mut definition = self.definition.value();
         let versions = definition["spec"]["versions"].as_array_mut().map(std::mem::take).unwrap_or_default();
@@ -109,17 +109,17 @@ impl<T> Default for Latest<T> {
 }
 
 impl<T> Latest<T> {
-    /// Whether it is made of what there is now.
+    /// Whether it was built from the current sources.
     pub(super) fn is_new(&self, sources: &Sources) -> bool {
         self.made.load().as_ref().is_some_and(|made| made.of.is(&sources.now()))
     }
 
-    /// What was made last.
+    /// The most recently built value.
     pub(super) fn get(&self) -> Option<Arc<Made<T>>> {
         self.made.load_full()
     }
 
-    /// Makes it anew, unless somebody else just did. `make` is given what was made before.
+    /// Rebuilds the value, unless another caller just did. `make` receives the previous value.
     pub(super) fn renew(&self, sources: &Sources, make: impl FnOnce(Option<&T>, &Moment) -> T) -> Arc<Made<T>> {
         let _making = self.making.lock();
         let (of, before) = (sources.now(), self.made.load_full());

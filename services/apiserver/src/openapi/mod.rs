@@ -41,16 +41,16 @@ use v2::{Form, Whole};
 use v3::Index;
 
 const JSON: &str = "application/json";
-/// Swagger 2.0 as protobuf. In a request there may be an `@` for the first dot, which no media type may have: an answer never
-/// has it.
+/// Swagger 2.0 as protobuf. A request may have `@` in place of the first dot, but that is invalid in a media type, so
+/// responses never use it.
 const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 const PROTOBUF_OLD: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 const PREFIX: &str = "/openapi/v3";
 const INFO: Info = Info { title: "Kubernetes", version: "1.37" };
-/// Of a document that has custom resources alone.
+/// The info of a document that has only custom resources.
 const CUSTOM_INFO: Info = Info { title: "Kubernetes CRD Swagger", version: "v0.1.0" };
 
-/// Answers `/openapi/…`.
+/// Serves `/openapi/…`.
 #[derive(Clone)]
 pub(crate) struct OpenApi {
     inner: Arc<Inner>,
@@ -70,7 +70,7 @@ struct Info {
 }
 
 impl OpenApi {
-    /// The documents of the kinds that `reader` sees, and of those that other servers have.
+    /// Serves the documents of the kinds that `reader` sees and of aggregated API servers.
     pub(crate) fn new(reader: CacheReader, remotes: Arc<ArcSwap<Remotes>>) -> Result<Self, Error> {
         let sources = Sources::new(reader, remotes)?;
         let inner = Inner { sources, v3: Latest::default(), json: Latest::default(), protobuf: Latest::default() };
@@ -108,7 +108,7 @@ impl OpenApi {
     }
 }
 
-/// The groups of kinds with their versions.
+/// The group versions of the kinds.
 fn group_versions(kinds: &Registry) -> Vec<(String, String)> {
     let mut all: Vec<(String, String)> = Vec::new();
     for kind in kinds.iter() {
@@ -120,7 +120,7 @@ fn group_versions(kinds: &Registry) -> Vec<(String, String)> {
     all
 }
 
-/// The first form of `/openapi/v2` that the client takes and there is.
+/// The first format of `/openapi/v2` that the client accepts and the server supports.
 fn form(accept: &str) -> Option<Form> {
     let is_protobuf = |media_type: &str| matches!(media_type, PROTOBUF | PROTOBUF_OLD);
     let first = accept.split(',').map(media_type).find(|first| is_json(first) || is_protobuf(first));
@@ -136,7 +136,7 @@ fn is_known(kept: &CompressedDocument, request: &Request) -> bool {
         == Some(kept.hash.as_str())
 }
 
-/// A document, as the client takes it.
+/// Responds with a document in an encoding that the client accepts.
 fn answer(kept: &CompressedDocument, request: &Request, immutable: bool) -> Page {
     let etag = format!("\"{}\"", kept.hash);
     if is_known(kept, request) {
@@ -191,7 +191,7 @@ impl Documents for OpenApi {
     }
 }
 
-/// Upstream says nothing more.
+/// Upstream gives no further detail.
 fn missing() -> Page {
     Page::Raw(RawAnswer { code: 404, content_type: String::new(), headers: Vec::new(), body: Body::Full(Bytes::new()) })
 }
@@ -226,7 +226,7 @@ fn hash(bytes: &[u8]) -> String {
     hex::encode_upper(Sha512::digest(bytes))
 }
 
-/// The type of a value that a schema refers to, for those who build operations.
+/// A schema reference to a type, for building operations.
 fn reference(dialect: Dialect, name: &str) -> Value {
     json!({"$ref": format!("{}{name}", dialect.prefix())})
 }

@@ -5,13 +5,13 @@ pub(super) fn document_key(group: &str, version: &str) -> String {
     if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
 }
 
-/// A word with a capital: as Go calls the field that JSON calls so.
+/// Capitalizes a word, which turns a JSON field name into its Go name.
 pub(super) fn capital(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map(|first| first.to_uppercase().collect::<String>() + letters.as_str()).unwrap_or_default()
 }
 
-/// The group in names: `core`, `apps`, `rbacAuthorization`.
+/// The group as used in names: `core`, `apps`, `rbacAuthorization`.
 pub(super) fn group_word(group: &str) -> String {
     if group.is_empty() {
         return "core".to_owned();
@@ -22,12 +22,12 @@ pub(super) fn group_word(group: &str) -> String {
     words.fold(first, |name, word| name + &capital(word))
 }
 
-/// The same at the begin of a name: `RbacAuthorization`.
+/// The same, capitalized: `RbacAuthorization`.
 pub(super) fn group_part(group: &str) -> String {
     capital(&group_word(group))
 }
 
-/// What operation ids of a group and version carry: `RbacAuthorizationV1`.
+/// The group and version as used in operation IDs: `RbacAuthorizationV1`.
 pub(super) fn operation_part(group: &str, version: &str) -> String {
     group_part(group) + &capital(version)
 }

@@ -5,30 +5,30 @@ use trireme_machinery::gvk::GroupVersionKind;
 
 use super::schemas::Dialect;
 
-/// The forms in which discovery and built-in kinds are answered.
+/// The response media types of discovery and built-in kinds.
 pub(super) const FORMS: &[&str] = &["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
 pub(super) const OK: &[(&str, &str)] = &[("200", "OK")];
 
-/// What is done with a method at a path.
+/// An operation: one method on one path.
 pub(super) struct Operation {
     pub(super) method: &'static str,
     pub(super) tag: String,
     pub(super) text: String,
     pub(super) id: String,
-    /// What is done, and to objects of which kind; of what is no resource nothing is told.
+    /// The action and the kind that it applies to. Omitted for non-resource paths.
     pub(super) action: &'static str,
     pub(super) of: Option<GroupVersionKind>,
     pub(super) parameters: Vec<Value>,
-    /// The schema of what is sent, and the forms that it may have.
+    /// The request body's schema and media types.
     pub(super) body: Option<Value>,
     pub(super) takes: &'static [&'static str],
-    /// The schema of what comes back, in which forms, and with which codes.
+    /// The response's schema, media types and status codes.
     pub(super) answer: Value,
     pub(super) gives: &'static [&'static str],
     pub(super) codes: &'static [(&'static str, &'static str)],
 }
 
-/// All operations of a path. Parameters that all of them have are said once.
+/// All operations of a path. Parameters common to all of them are listed once.
 pub(super) fn path(dialect: Dialect, operations: Vec<Operation>) -> Value {
     let common: Vec<Value> = match operations.as_slice() {
         [first, others @ ..] => {
@@ -75,7 +75,7 @@ impl Operation {
                 Dialect::V3 => json!({"content": each(self.takes, &schema)}),
                 Dialect::V2 => json!({"name": "body", "in": "body", "schema": schema}),
             };
-            // Who deletes need not say how.
+            // The body of a delete is optional.
             if !matches!(self.action, "delete" | "deletecollection") {
                 body["required"] = json!(true);
             }
@@ -113,7 +113,7 @@ impl Operation {
     }
 }
 
-/// The same schema for each form.
+/// The same schema for each media type.
 fn each(forms: &[&str], schema: &Value) -> Value {
     Value::Object(forms.iter().map(|form| ((*form).to_owned(), json!({ "schema": schema }))).collect())
 }

@@ -17,16 +17,16 @@ const MADE: &[(&str, &str)] = &[("200", "OK"), ("201", "Created"), ("202", "Acce
 const PUT: &[(&str, &str)] = &[("200", "OK"), ("201", "Created")];
 const DELETED: &[(&str, &str)] = &[("200", "OK"), ("202", "Accepted")];
 const ANY: &[&str] = &["*/*"];
-/// What is sent with a deletion. Its descriptions fit the fields of other options too.
+/// The body of a delete. Its descriptions also suit the fields of other options.
 const DELETES: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
-/// What is said of paths below `/watch`.
+/// The deprecation note for paths below `/watch`.
 const OLD: &str = "deprecated: use the 'watch' parameter with a list operation instead";
 
-/// The forms in which bodies and answers come.
+/// The media types of requests and responses.
 struct Forms {
     takes: &'static [&'static str],
     gives: &'static [&'static str],
-    /// Those of lists, which are watched at the same path.
+    /// The media types of lists, which are watched at the same path.
     lists: &'static [&'static str],
     patches: &'static [&'static str],
     /// Whether there are paths below `/watch`.
@@ -101,16 +101,16 @@ struct Queries {
     deletes: Vec<Value>,
 }
 
-/// A kind's objects, or what is below them.
+/// A resource or one of its subresources.
 struct ResourcePath<'k> {
     kind: &'k Kind,
-    /// The path of an object, which the subresource's name follows.
+    /// The path of an object, to which the subresource's name is appended.
     path: String,
-    /// What the names of operations have for the namespace.
+    /// The part of operation IDs that marks a namespaced resource.
     scoped: &'static str,
     /// Empty for the objects themselves.
     subresource: &'k str,
-    /// What is taken and given there, and its schema.
+    /// The kind of requests and responses at this path, and its schema.
     of: GroupVersionKind,
     own: Value,
 }
@@ -131,7 +131,7 @@ impl<'a, 'b> Maker<'a, 'b> {
         Self { schemas, group, version, forms, paths: BTreeMap::new(), queries }
     }
 
-    /// An operation that reads, to be changed into what it is.
+    /// A read operation, which callers modify as needed.
     fn operation(&self, method: &'static str, of: &GroupVersionKind, text: String, id: String) -> Operation {
         Operation {
             method,
@@ -161,7 +161,7 @@ impl<'a, 'b> Maker<'a, 'b> {
         }
     }
 
-    /// The parameters of a path: the name of an object of this kind, and its namespace.
+    /// The path parameters: the name of an object of this kind, and its namespace.
     fn whose(&self, namespaced: bool, named: Option<&str>) -> Vec<Value> {
         let parameter =
             |name, text: String| operation::parameter(self.schemas.dialect(), "path", name, "string", Some(text));
@@ -170,7 +170,7 @@ impl<'a, 'b> Maker<'a, 'b> {
         name.into_iter().chain(namespaced.then(|| parameter("namespace", scope.to_owned()))).collect()
     }
 
-    /// These, whether people read the answer, and what a query says.
+    /// The path parameters, `pretty`, and the query parameters.
     fn with(&self, whose: &[Value], query: &[Value]) -> Vec<Value> {
         [whose, self.queries.pretty.as_slice(), query].concat()
     }
@@ -189,11 +189,11 @@ impl<'a, 'b> Maker<'a, 'b> {
         }
     }
 
-    /// Lists of objects, and the old paths of watches.
+    /// The list operations and the deprecated watch paths.
     fn lists(&mut self, place: &ResourcePath<'_>, collection: &str) {
         let ResourcePath { kind, path, scoped, of, .. } = place;
         let (name, part) = (&kind.kind, names::operation_part(self.group, self.version));
-        // Where there are many of them, and what operations are called there.
+        // The collection paths, with their parts of the operation IDs.
         let mut places = vec![(collection.to_owned(), *scoped, "", self.whose(kind.namespaced, None))];
         if kind.namespaced {
             places.push((format!("/{}", kind.plural), "", "ForAllNamespaces", Vec::new()));
@@ -238,7 +238,7 @@ impl<'a, 'b> Maker<'a, 'b> {
         }
     }
 
-    /// What makes objects, and what deletes them.
+    /// The create and delete operations.
     fn writes(&mut self, place: &ResourcePath<'_>, collection: &str) {
         let ResourcePath { kind, path, scoped, of, own, .. } = place;
         let (name, part) = (&kind.kind, names::operation_part(self.group, self.version));
@@ -293,7 +293,7 @@ impl<'a, 'b> Maker<'a, 'b> {
         }
     }
 
-    /// Reads and changes of an object, or of a part of it.
+    /// The read and update operations of an object or subresource.
     fn object(&mut self, place: &ResourcePath<'_>, verbs: &[String]) {
         let ResourcePath { kind, path, scoped, subresource, of, own } = place;
         let has = |verb: &str| verbs.iter().any(|known| known == verb);
@@ -347,7 +347,7 @@ impl<'a, 'b> Maker<'a, 'b> {
 
     fn subresource(&mut self, kind: &Kind, sub: &Subresource, path: &str, scoped: &'static str) {
         let of = kind.gvk_at(&sub.name);
-        // Options are no objects: they are the query of a connection.
+        // Options are not objects; they are the query parameters of a connect request.
         if of.kind.ends_with("Options") {
             return self.connections(kind, sub, &of, &format!("{path}/{}", sub.name), scoped);
         }
@@ -374,7 +374,7 @@ impl<'a, 'b> Maker<'a, 'b> {
         self.object(&place, &sub.verbs);
     }
 
-    /// Connections through an object: a proxy takes any method and any path behind its own.
+    /// The connect operations. A proxy accepts any method and any subpath.
     fn connections(&mut self, kind: &Kind, sub: &Subresource, of: &GroupVersionKind, path: &str, scoped: &str) {
         const METHODS: &[&str] = &["get", "post", "put", "delete", "options", "head", "patch"];
         let is_proxy = sub.name == "proxy";
@@ -406,20 +406,20 @@ impl<'a, 'b> Maker<'a, 'b> {
     }
 }
 
-/// The fields of a type as parameters of a query. What is no simple value is none.
+/// A type's fields as query parameters. Fields that are not simple values are skipped.
 fn options(schemas: &Schemas<'_>, ty: &str) -> Vec<Value> {
     let (schema, dialect) = (schemas.schema(), schemas.dialect());
     let Some(Shape::Object(object)) = schema.find(ty).map(|id| schema.shape(id)) else { return Vec::new() };
     let fields = object.fields.iter().filter(|field| !matches!(&*field.name, "kind" | "apiVersion"));
     let parameter = |name: &str, id| {
-        // Nobody reads the texts of the old form, and there they would stand in every operation.
+        // Omit descriptions in v2, where they are unused and would be repeated in every operation.
         let text = (dialect == Dialect::V3).then(|| describe(ty, Some(name)).or_else(|| describe(DELETES, Some(name))));
         Some(operation::parameter(dialect, "query", name, simple(schema, id)?, text.flatten()))
     };
     fields.filter_map(|field| parameter(&field.name, field.ty)).collect()
 }
 
-/// What a value is called in a query; one of several stands there several times.
+/// A value's type as a query parameter. A list is passed by repeating the parameter.
 fn simple(schema: &Schema, id: TypeId) -> Option<&'static str> {
     match schema.shape(id) {
         Shape::String => Some("string"),

@@ -10,32 +10,32 @@ use serde_json::{Map, Value};
 
 use super::encoded::Encoded;
 
-/// How a value is written.
+/// How a value is encoded.
 enum Shape {
     Text,
     Flag,
     Whole,
     Real,
-    /// Any value, as text in YAML, of which JSON is a part.
+    /// Any value, as YAML text (of which JSON is a subset).
     Any,
     /// A message with these fields.
     Message(&'static Fields),
-    /// Each value of a list as a field of its own; or one alone.
+    /// A repeated field, from a list or from a single value.
     Each(&'static Shape),
-    /// A message that has the value under this number.
+    /// A message that wraps the value in this field number.
     Inside(u32, &'static Shape),
-    /// A message that has, under this number, each entry of an object with its name.
+    /// A message with an object's named entries in this field number.
     Named(u32, &'static Shape),
-    /// A schema, or whether there may be anything.
+    /// A schema or a boolean.
     SchemaOrFlag,
-    /// A parameter: `in` says of which sort.
+    /// A parameter, whose variant is selected by `in`.
     Parameter,
 }
 
 /// The fields of a message.
 struct Fields {
     known: &'static [(&'static str, u32, Shape)],
-    /// Where `x-…` stand.
+    /// The field number of `x-…` extensions.
     extensions: u32,
 }
 
@@ -89,7 +89,7 @@ static OPERATION: Fields = Fields {
 static RESPONSE: Fields =
     Fields { known: &[("description", 1, Text), ("schema", 2, Inside(1, &Message(&SCHEMA)))], extensions: 5 };
 
-/// Parameters by where they stand in a request.
+/// Parameters by their location in a request.
 static BODY: Shape = Inside(1, &Inside(1, &Message(&BODY_PARAMETER)));
 static QUERY: Shape = Inside(1, &Inside(2, &Inside(3, &Message(&QUERY_PARAMETER))));
 static IN_PATH: Shape = Inside(1, &Inside(2, &Inside(4, &Message(&PATH_PARAMETER))));
@@ -164,7 +164,7 @@ static SCHEMA: Fields = Fields {
     extensions: 31,
 };
 
-/// The document's bytes; `head` is the rest of it.
+/// Encodes the document. `head` is everything except definitions and paths.
 pub(super) fn document(head: &Value, definitions: &Encoded, paths: &Encoded) -> Vec<u8> {
     let mut out = Vec::new();
     if let Value::Object(head) = head {
@@ -174,7 +174,8 @@ pub(super) fn document(head: &Value, definitions: &Encoded, paths: &Encoded) -> 
     out
 }
 
-/// Bytes that add definitions and paths to those of a document before them: what stands twice in a message is merged.
+/// Bytes to append to an encoded document to add definitions and paths. Protobuf merges repeated occurrences of a
+/// message field.
 pub(super) fn more(definitions: &Encoded, paths: &Encoded) -> Vec<u8> {
     let mut out = Vec::new();
     parts(&PATHS, paths, &mut out);
@@ -182,7 +183,7 @@ pub(super) fn more(definitions: &Encoded, paths: &Encoded) -> Vec<u8> {
     out
 }
 
-/// One part is a value at a time: all of them together would be large.
+/// Decodes one part at a time, because all of them together would be large.
 fn parts((number, inner, shape): &(u32, u32, Shape), parts: &Encoded, out: &mut Vec<u8>) {
     within(*number, out, |out| parts.each(|name, part| named(*inner, shape, name, &part, out)));
 }
@@ -228,7 +229,7 @@ fn put(number: u32, shape: &Shape, value: &Value, out: &mut Vec<u8>) {
     }
 }
 
-/// A name and its value.
+/// Writes a name and its value.
 fn named(number: u32, shape: &Shape, name: &str, value: &Value, out: &mut Vec<u8>) {
     within(number, out, |out| {
         bytes(1, name.as_bytes(), out);
@@ -236,7 +237,7 @@ fn named(number: u32, shape: &Shape, name: &str, value: &Value, out: &mut Vec<u8
     });
 }
 
-/// A message.
+/// Writes a nested message.
 fn within(number: u32, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let mut message = Vec::new();
     write(&mut message);

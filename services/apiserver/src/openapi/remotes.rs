@@ -6,61 +6,61 @@ use serde_json::{Value, json};
 
 use super::Specification;
 
-/// The groups and versions of other servers.
+/// The group versions of aggregated API servers.
 #[derive(Default)]
 pub(crate) struct Remotes {
     known: Vec<Arc<Remote>>,
 }
 
-/// A group and version of another server.
+/// A group version of an aggregated API server.
 pub(crate) struct Remote {
     /// The group.
     pub(crate) group: String,
     /// The version.
     pub(crate) version: String,
-    /// How far up the group stands.
+    /// The group's priority.
     pub(crate) group_priority: i64,
-    /// How far up the version stands in its group.
+    /// The version's priority within its group.
     pub(crate) version_priority: i64,
-    /// Its part of the aggregated document, but for how fresh it is.
+    /// Its entry in the aggregated discovery document, without the freshness.
     pub(crate) entry: Value,
-    /// Whether this is what it says now.
+    /// Whether the entry is up to date.
     pub(crate) fresh: bool,
-    /// Where its own document of `/openapi/v3` is.
+    /// The location of its own `/openapi/v3` document.
     pub(crate) document: Option<String>,
-    /// What its Swagger document says.
+    /// The contents of its Swagger document.
     pub(crate) specification: Option<Arc<Specification>>,
-    /// The tag of that document; empty where there is none.
+    /// That document's ETag; empty if there is none.
     pub(crate) etag: String,
 }
 
 // === impl Remotes ===
 
 impl Remotes {
-    /// Of these.
+    /// Creates the set from these group versions.
     #[must_use]
     pub(crate) fn new(known: Vec<Arc<Remote>>) -> Self {
         Self { known }
     }
 
-    /// All of them.
+    /// Iterates over the group versions.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Remote>> {
         self.known.iter()
     }
 
-    /// What is said of a group and version.
+    /// Looks up a group version.
     #[must_use]
     pub(crate) fn get(&self, group: &str, version: &str) -> Option<&Arc<Remote>> {
         self.known.iter().find(|remote| remote.group == group && remote.version == version)
     }
 
-    /// Whether both say the same.
+    /// Whether both have the same contents.
     #[must_use]
     pub(crate) fn is(&self, other: &Self) -> bool {
         self.known.len() == other.known.len() && self.known.iter().zip(&other.known).all(|(a, b)| a.is(b))
     }
 
-    /// What their Swagger documents say.
+    /// The contents of their Swagger documents.
     pub(crate) fn specifications(&self) -> impl Iterator<Item = &Specification> {
         self.known.iter().filter_map(|remote| remote.specification.as_deref())
     }

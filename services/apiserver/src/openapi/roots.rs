@@ -8,19 +8,19 @@ use super::operation::{self, FORMS, OK, Operation};
 use super::schemas::{META, Schemas, VERSION_INFO};
 use super::{JSON, names};
 
-/// One of these paths.
+/// A non-resource path.
 pub(super) struct Root {
     /// The path without the slashes around it, which is its document's key.
     pub(super) key: String,
     tag: String,
     text: &'static str,
     id: String,
-    /// The type of the answer; None is a text.
+    /// The response type; `None` means a string.
     ty: Option<String>,
     gives: &'static [&'static str],
 }
 
-/// All of them: those of the groups last.
+/// All roots, with those of API groups last.
 pub(super) fn all(kinds: &Registry) -> Vec<Root> {
     let root = |key: &str, tag: &str, text: &'static str, id: &str, ty, gives: &'static [&'static str]| Root {
         key: key.to_owned(),
@@ -70,10 +70,10 @@ pub(super) fn all(kinds: &Registry) -> Vec<Root> {
 // === impl Root ===
 
 impl Root {
-    /// Adds the path, and what its answer is made of.
+    /// Adds the path and the types of its response.
     pub(super) fn add(self, schemas: &mut Schemas<'_>, paths: &mut Encoded) {
         let answer = self.ty.map_or_else(|| json!({"type": "string"}), |ty| schemas.refer(&ty));
-        // The issuer's documents are asked for without a word about forms.
+        // Requests for the issuer's documents declare no media types.
         let takes: &[&str] = if answer.get("type").is_some() { &[] } else { self.gives };
         let get = Operation {
             method: "get",

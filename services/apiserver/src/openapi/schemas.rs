@@ -11,24 +11,24 @@ use super::{names, reference};
 use crate::describe::describe;
 
 pub(super) const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
-/// What a deletion answers. Its descriptions fit the fields that all lists of objects have.
+/// The response to a delete. Its descriptions also suit the common fields of object lists.
 pub(super) const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const RAW: &str = "io.k8s.apimachinery.pkg.runtime.RawExtension";
-/// What `/version` answers.
+/// The response type of `/version`.
 pub(super) const VERSION_INFO: &str = "io.k8s.apimachinery.pkg.version.Info";
 const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
 
-/// What the types of JSON schemas begin with.
+/// The name prefix of the JSON schema types.
 const JSON_SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions";
 
 const LIST_TYPE: &str = "x-kubernetes-list-type";
-/// A list of which is not published how it is merged, as of the `items` of lists of objects.
+/// A list that is published without a list type, like the `items` of object lists.
 const UNMARKED_LIST: (&str, &str) = ("io.k8s.apimachinery.pkg.apis.meta.v1.APIResource", "verbs");
-/// Bytes of which it is, since Go has them as a list.
+/// A bytes field that is published with a list type, because it is a slice in Go.
 const MARKED_BYTES: (&str, &str) = ("io.k8s.kube-aggregator.pkg.apis.apiregistration.v1.APIServiceSpec", "caBundle");
 
-/// Types that are no resource's and yet have a kind.
+/// Types that have a kind but belong to no resource.
 const BODIES: [(&str, &str, &str); 3] = [
     ("io.k8s.api.authentication.v1.TokenRequest", "authentication.k8s.io", "TokenRequest"),
     ("io.k8s.api.autoscaling.v1.Scale", "autoscaling", "Scale"),
@@ -51,7 +51,7 @@ pub(super) enum Dialect {
 }
 
 impl Dialect {
-    /// What references begin with.
+    /// The prefix of references.
     pub(super) fn prefix(self) -> &'static str {
         match self {
             Self::V3 => "#/components/schemas/",
@@ -60,11 +60,11 @@ impl Dialect {
     }
 }
 
-/// Collects the schemas that operations refer to, with all they reach.
+/// Collects the schemas that operations reference, transitively.
 pub(super) struct Schemas<'a> {
     schema: &'a Schema,
     dialect: Dialect,
-    /// Which kinds a type stands for.
+    /// The kinds that each type represents.
     kinds: BTreeMap<String, Vec<Value>>,
     wanted: Vec<TypeId>,
     seen: BTreeSet<TypeId>,
@@ -105,9 +105,9 @@ impl<'a> Schemas<'a> {
         self.schema
     }
 
-    /// Counts what all groups share among the kinds of this one too.
+    /// Registers the types shared by all groups as kinds of this group version too.
     pub(super) fn share(&mut self, group: &str, version: &str) {
-        // The core group's are there.
+        // The core group's are already registered.
         if group.is_empty() {
             return;
         }
@@ -117,7 +117,7 @@ impl<'a> Schemas<'a> {
         }
     }
 
-    /// A reference to a type by name, which is then part of the document.
+    /// A reference to a type by name. The type is added to the document.
     pub(super) fn refer(&mut self, name: &str) -> Value {
         match self.schema.find(name) {
             Some(id) => self.want(id),
@@ -129,7 +129,7 @@ impl<'a> Schemas<'a> {
         reference(self.dialect, name)
     }
 
-    /// A type that no kind has.
+    /// A type that no kind uses.
     fn other(&mut self, name: &str) -> Value {
         let text = json!({"type": "string"});
         let given = if self.dialect == Dialect::V3 { json!({"type": "string", "default": ""}) } else { text.clone() };
@@ -237,7 +237,7 @@ impl<'a> Schemas<'a> {
             value.insert(LIST_TYPE.into(), json!("atomic"));
         }
         if !field.enum_values.is_empty() {
-            // Of a list or a map they are the values of what is in it.
+            // For a list or map, the enum values apply to its elements.
             let inner = if value.contains_key("items") { "items" } else { "additionalProperties" };
             let values = json!(field.enum_values);
             match value.get_mut(inner).and_then(Value::as_object_mut) {
@@ -258,7 +258,7 @@ impl<'a> Schemas<'a> {
         if !parts.is_empty() {
             out.insert("x-kubernetes-patch-strategy".into(), json!(parts.join(",")));
         }
-        // Beside a reference nothing else counts in 3.0, so it stands in a list of one.
+        // Siblings of a reference are ignored in 3.0, so the reference is wrapped in `allOf`.
         if self.dialect == Dialect::V3
             && out.len() > 1
             && let Some(reference) = out.remove("$ref")
@@ -273,10 +273,10 @@ impl<'a> Schemas<'a> {
         name.ends_with("List") && self.kinds.contains_key(name)
     }
 
-    /// What a field means, and the values that it may have.
+    /// A field's description, with its allowed values.
     fn text(&self, owner: &str, field: &Field) -> Option<String> {
         let own = describe(owner, Some(&field.name));
-        // Lists of objects have no texts of their own.
+        // Object lists have no descriptions of their own.
         let like = if own.is_none() && self.has_objects(owner) { describe(STATUS, Some(&field.name)) } else { None };
         let mut text = own.or(like)?;
         if !field.enum_values.is_empty() && matches!(self.schema.shape(field.ty), Shape::String) {
@@ -286,9 +286,9 @@ impl<'a> Schemas<'a> {
         Some(text)
     }
 
-    /// A constant default, or the zero value that stands in every answer.
+    /// A constant default, or the zero value that appears in every response.
     fn default_of(&self, owner: &str, field: &Field) -> Option<Value> {
-        // Swagger 2.0 has none: kubectl of old takes a default for a value that was given.
+        // Omit defaults in Swagger 2.0, because old kubectl versions treat a default as a specified value.
         if self.dialect == Dialect::V2 {
             return None;
         }
@@ -307,7 +307,7 @@ impl<'a> Schemas<'a> {
         }
     }
 
-    /// A type where it is used: a reference if it has a definition, else in place.
+    /// The schema for a use of a type: a reference if it has a definition, otherwise inline.
     fn value(&mut self, id: TypeId) -> Map<String, Value> {
         let ty = self.schema.get(id);
         if !ty.name.is_empty() && matches!(ty.shape, Shape::Object(_) | Shape::AnyOf(_)) {
@@ -378,7 +378,8 @@ impl<'a> Schemas<'a> {
                 }
                 out
             }
-            // Told apart by the JSON type: no keyword of OpenAPI says that without validating more than upstream does.
+            // The variants differ by JSON type. No OpenAPI keyword expresses that without validating more than upstream
+            // does.
             Shape::AnyOf(_) if ty.go.starts_with("v1.JSONSchemaProps") => {
                 self.named(&format!("{JSON_SCHEMA}.{}", ty.go), json!({}))
             }
@@ -388,7 +389,7 @@ impl<'a> Schemas<'a> {
     }
 }
 
-/// The fields of which only one is given, each with its name in Go, and the one that says which.
+/// A union: its mutually exclusive fields with their Go names, and its discriminator.
 fn union(object: &Object, discriminator: &str) -> Value {
     let others = object.fields.iter().filter(|field| *field.name != *discriminator);
     let others: Map<String, Value> =

@@ -9,7 +9,7 @@ use super::compressed::CompressedDocument;
 use super::converted;
 use super::encoded::Encoded;
 
-/// What another server's document says of one group and version.
+/// The part of an aggregated API server's document that covers one group version.
 #[derive(Debug)]
 pub(crate) struct Specification {
     kept: CompressedDocument,
@@ -40,24 +40,25 @@ impl Specification {
         Self { kept: CompressedDocument::json(&json!({"definitions": needed, "info": info, "paths": paths})) }
     }
 
-    /// The same as a document of `/openapi/v3`.
+    /// Converts it to an `/openapi/v3` document.
     pub(super) fn converted(&self) -> CompressedDocument {
         let document = self.document();
         let part = |key: &str| document[key].as_object().cloned().unwrap_or_default();
         CompressedDocument::json(&converted::document(&document["info"], &part("definitions"), &part("paths")))
     }
 
-    /// What was a document is one again.
+    /// An encoded document always decodes.
     fn document(&self) -> Value {
         deep::from_slice(&self.kept.bytes()).unwrap_or_default()
     }
 
-    /// Whether it says the same.
+    /// Whether both have the same contents.
     pub(crate) fn is(&self, other: &Self) -> bool {
         self.kept.hash == other.kept.hash
     }
 
-    /// Its definitions and paths. Of definitions whose names are `taken`, those that are there stand for its own.
+    /// Its definitions and paths. Definitions whose names are already `taken` are omitted in favor of the existing
+    /// ones.
     pub(super) fn parts(&self, taken: &mut BTreeSet<Box<str>>) -> (Encoded, Encoded) {
         let document = self.document();
         let mut parts = (Encoded::default(), Encoded::default());
@@ -73,7 +74,7 @@ impl Specification {
     }
 }
 
-/// Puts parameters in the place of references to them.
+/// Replaces parameter references with the parameters.
 fn inline(value: &mut Value, parameters: &Map<String, Value>) {
     let named = value["$ref"].as_str().and_then(|reference| parameters.get(reference.strip_prefix("#/parameters/")?));
     if let Some(parameter) = named {
@@ -87,7 +88,7 @@ fn inline(value: &mut Value, parameters: &Map<String, Value>) {
     }
 }
 
-/// The names of the definitions that something refers to.
+/// Collects the names of the definitions that a value references.
 fn references(value: &Value, found: &mut Vec<String>) {
     match value {
         Value::Object(map) => {

@@ -19,7 +19,7 @@ fn v3(group: &str, version: &str) -> Value {
     serde_json::from_slice(&serde_json::to_vec(&v3::document(group, version, &[])).unwrap()).unwrap()
 }
 
-/// Drops the texts, which are not ours.
+/// Drops the descriptions, which are upstream's text.
 fn facts(value: &Value) -> Value {
     match value {
         Value::Object(map) => map
@@ -46,7 +46,7 @@ fn schemas_are_upstreams() {
     }
 }
 
-/// Where we have all of a text, it is Kubernetes'.
+/// Every description that is complete here matches Kubernetes'.
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
 fn texts_are_upstreams() {
@@ -116,7 +116,7 @@ fn swagger_is_upstreams() {
     let whole = api().make_whole(Form::Json);
     let got: Value = serde_json::from_slice(&whole.it.kept.bytes()).unwrap();
     let mut want = golden("openapi.v2.json");
-    // Kubernetes counts these among the kinds of versions that it does not serve, too.
+    // Kubernetes also lists these as kinds of versions that it does not serve.
     let served = group_versions(Registry::builtin());
     for name in ["DeleteOptions", "WatchEvent"] {
         let definition = &mut want["definitions"][format!("io.k8s.apimachinery.pkg.apis.meta.v1.{name}")];
@@ -134,7 +134,7 @@ fn swagger_is_upstreams() {
     }
 }
 
-/// With the parameters that Kubernetes tells once where they are referred to.
+/// Inlines the shared parameters that Kubernetes defines once.
 fn in_place(value: &Value, shared: &Value) -> Value {
     match (value, value["$ref"].as_str().and_then(|target| target.strip_prefix("#/parameters/"))) {
         (_, Some(name)) => shared[name].clone(),

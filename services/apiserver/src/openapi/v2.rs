@@ -15,7 +15,7 @@ use super::latest::{Custom, Moment, Sources};
 use super::schemas::{Dialect, Schemas};
 use super::{INFO, JSON, PROTOBUF, bearer_token, custom, group_versions, paths, protobuf, roots};
 
-/// How it is written.
+/// The document's encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     Json,
@@ -29,20 +29,20 @@ pub(super) struct Whole {
     customs: BTreeMap<(GroupVersionResource, i64), Parts>,
 }
 
-/// Definitions, and paths; in protobuf the first has both.
+/// The definitions and the paths. In protobuf the first part holds both.
 type Parts = [Arc<Part>; 2];
 
-/// The document as it is without any other kinds, still open at its end.
+/// The document with only built-in kinds, left unterminated so that more can be appended.
 struct Builtin {
     parts: Parts,
-    /// The types that it has.
+    /// The types that it contains.
     names: BTreeSet<Box<str>>,
 }
 
 // === impl Whole ===
 
 impl Whole {
-    /// The document of what there is now; what did not change is taken from the one before.
+    /// Builds the current document, reusing unchanged parts of the previous one.
     pub(super) fn new(form: Form, before: Option<&Self>, now: &Moment, sources: &Sources) -> Self {
         let builtin = before.map_or_else(|| Arc::new(Builtin::new(form)), |before| before.builtin.clone());
         let mut customs = BTreeMap::new();
@@ -114,7 +114,7 @@ impl Builtin {
 
 impl Form {
     fn custom(self, custom: &Custom) -> Parts {
-        // The types that all kinds have are among those of the built-in ones.
+        // The types common to all kinds are already among the built-in ones.
         let mut schemas = Schemas::new(Registry::builtin(), Dialect::V2);
         let (mut definitions, mut paths) = (Encoded::default(), Encoded::default());
         for (name, definition) in custom::types(&custom.kind, &custom.version(), &mut schemas) {
@@ -124,7 +124,7 @@ impl Form {
         self.more(&definitions, &paths)
     }
 
-    /// What comes behind the definitions and paths that are there.
+    /// Encodes definitions and paths to append to the existing ones.
     fn more(self, definitions: &Encoded, paths: &Encoded) -> Parts {
         match self {
             Self::Json => [definitions, paths].map(|entries| Part::written(|out| entries.entries(false, out))),

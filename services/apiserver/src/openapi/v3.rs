@@ -26,12 +26,12 @@ pub(super) struct Index {
 struct Document {
     /// The custom resources in it.
     of: Vec<(GroupVersionResource, i64)>,
-    /// What another server says, if that is what it was made of.
+    /// The aggregated API server's document, if this one was converted from it.
     from: Option<Arc<Specification>>,
     kept: CompressedDocument,
 }
 
-/// Fields stand in the order in which they are encoded.
+/// The fields are in encoding order.
 #[derive(Serialize)]
 struct Written {
     components: Components,
@@ -51,7 +51,7 @@ struct Components {
 // === impl Index ===
 
 impl Index {
-    /// The documents of what there is now. Those of before stay where nothing in them changed.
+    /// Builds the current documents, reusing unchanged ones.
     pub(super) fn new(before: Option<&Self>, now: &Moment, sources: &Sources) -> Self {
         let customs = sources.customs(&now.kinds);
         let (mut listed, mut documents) = (Map::new(), BTreeMap::new());
@@ -110,7 +110,7 @@ impl Index {
 // === impl Document ===
 
 impl Document {
-    /// Of a server that has no such document itself.
+    /// The document for a server that has no v3 document of its own.
     fn converted(specification: &Arc<Specification>) -> Self {
         Self { of: Vec::new(), from: Some(specification.clone()), kept: specification.converted() }
     }
@@ -141,7 +141,7 @@ pub(super) fn document(group: &str, version: &str, customs: &[&Custom]) -> impl 
     written(schemas, paths, if own { INFO } else { CUSTOM_INFO })
 }
 
-/// The document of a path that is no resource's.
+/// The document of a non-resource path.
 pub(super) fn other_document(root: Root) -> impl Serialize + use<> {
     let mut schemas = Schemas::new(Registry::builtin(), Dialect::V3);
     let mut paths = Encoded::default();

@@ -27,28 +27,28 @@ pub(crate) fn empty() -> Body {
     full(Bytes::new())
 }
 
-/// A body that is there as a whole.
+/// A complete, in-memory body.
 #[must_use]
 pub(crate) fn full(bytes: Bytes) -> Body {
     Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// Where somebody listens.
+/// An endpoint to connect to.
 #[derive(Debug, Clone)]
 pub(crate) struct Endpoint<'a> {
     /// Host name or address.
     pub(crate) host: &'a str,
     /// Port.
     pub(crate) port: u16,
-    /// Whether it is what somebody wrote into an object, and must not lead to this machine or what is next to it.
+    /// Whether the address comes from an API object, and so must not be a loopback or link-local address.
     pub(crate) foreign: bool,
-    /// How long a connection may take to stand.
+    /// The connection timeout.
     pub(crate) patience: Duration,
-    /// The name that the other end has to prove, and by whom; None: it speaks no TLS.
+    /// The server name to verify and the TLS configuration; `None` for plaintext.
     pub(crate) tls: Option<(&'a str, Arc<ClientConfig>)>,
 }
 
-/// Host and port as a URL has them.
+/// The host and port in URL form.
 #[must_use]
 pub(crate) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
@@ -68,7 +68,7 @@ impl Endpoint<'_> {
             Status::internal(format!("error dialing backend: {what} {host}:{port}: {why}"))
         };
         let dial = async || -> std::io::Result<Option<TcpStream>> {
-            // What is checked is what is dialled: a name may mean something else the next time.
+            // Dial the addresses that were checked, since a name may resolve differently the next time.
             let addresses: Vec<_> = tokio::net::lookup_host((*host, *port)).await?.collect();
             if self.foreign && !addresses.iter().all(|address| is_global_unicast(address.ip())) {
                 return Ok(None);
@@ -104,7 +104,7 @@ impl Endpoint<'_> {
     }
 }
 
-/// Whether an address is one that a request may be passed on to: neither this machine nor its link nor a group.
+/// Whether a request may be proxied to an address: it must not be local, link-local or multicast.
 pub(crate) fn is_global_unicast(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => {
@@ -119,7 +119,7 @@ where
     S: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
 {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-    // The connection's task ends with the exchange: when the answer's body is read to its end, or dropped.
+    // The connection's task ends when the response body is fully read or dropped.
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
             tracing::debug!(%error, "backend connection failed");

@@ -12,7 +12,7 @@ use trireme_machinery::tree;
 
 use crate::contract::{Reader, Stored};
 
-/// The port of a reference that names none.
+/// The default port of a reference.
 const HTTPS: u16 = 443;
 
 /// A port of a Service, as webhooks and APIServices name it.
@@ -26,10 +26,10 @@ pub(crate) struct ServiceReference {
     pub(crate) port: u16,
 }
 
-/// What of the cluster decides about the way to a Service, as the cache has it.
+/// The cached cluster state that determines how a Service is reached.
 #[derive(Clone)]
 pub(crate) struct Way {
-    /// The Service, if it is there.
+    /// The Service, if it exists.
     pub(crate) service: Option<Arc<Stored>>,
     /// Its EndpointSlices.
     pub(crate) slices: Vec<Arc<Stored>>,
@@ -38,7 +38,7 @@ pub(crate) struct Way {
 // === impl ServiceReference ===
 
 impl ServiceReference {
-    /// Reads the field `service` of a webhook's or an APIService's configuration; None if it names none.
+    /// Parses the `service` field of a webhook's or APIService's configuration. Returns `None` if it names no Service.
     #[must_use]
     pub(crate) fn read(service: &Value) -> Option<Self> {
         let text = |key: &str| tree::text(service, &[key]).to_owned();
@@ -46,13 +46,13 @@ impl ServiceReference {
         service.is_object().then(|| Self { namespace: text("namespace"), name: text("name"), port })
     }
 
-    /// The name that its certificate has to bear.
+    /// The name that its certificate must have.
     #[must_use]
     pub(crate) fn host(&self) -> String {
         format!("{}.{}.svc", self.name, self.namespace)
     }
 
-    /// The way there now.
+    /// Returns the Service's current routing state.
     #[must_use]
     pub(crate) fn way(&self, reader: &dyn Reader) -> Way {
         let kind = Registry::builtin().by_resource("", "v1", "services");
@@ -60,7 +60,7 @@ impl ServiceReference {
         Way { service, slices: reader.slices(&self.namespace, &self.name) }
     }
 
-    /// Host and port at which it is served now: any endpoint that is ready, of the Service's first family if there are two.
+    /// Returns the host and port of any ready endpoint, of the Service's first family if it has two.
     pub(crate) fn locate(&self, reader: &dyn Reader) -> Result<(String, u16), Status> {
         let (way, name, port) = (self.way(reader), quote(&self.name), self.port);
         let Some(service) = way.service else {
@@ -90,7 +90,7 @@ impl ServiceReference {
     }
 }
 
-/// The ready endpoints of an EndpointSlice, each with the number that its port of that name has.
+/// The ready endpoints of an EndpointSlice, each with the number of the named port.
 pub(crate) fn ready<'a>(slice: &'a Value, port_name: &str) -> impl Iterator<Item = (&'a Value, u16)> {
     let port = tree::list(slice, &["ports"]).iter().find(|port| tree::text(port, &["name"]) == port_name);
     let port = port.and_then(|port| u16::try_from(port["port"].as_u64()?).ok());
@@ -116,7 +116,7 @@ mod tests {
             "ports": [{"name": "https", "port": 8443}], "endpoints": endpoints})
     }
 
-    /// The words are those of upstream's `ResolveEndpoint`.
+    /// The messages are those of upstream's `ResolveEndpoint`.
     #[test]
     fn a_service_is_where_a_ready_endpoint_is() {
         let ports = json!([{"name": "https", "port": 443}, {"port": 80}]);

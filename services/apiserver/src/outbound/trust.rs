@@ -11,7 +11,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use trireme_service::tls::{ServerJudge, provider, server_verifier};
 use x509_parser::time::ASN1Time;
 
-/// Believes servers whose certificate these authorities (PEM) vouch for; if none are given, those of the machine.
+/// Returns a verifier that trusts these CAs (PEM), or the system's if none are given.
 pub(crate) fn verifier(authorities: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String> {
     let bundle: Vec<CertificateDer<'static>> = if authorities.is_empty() {
         rustls_native_certs::load_native_certs().certs
@@ -23,14 +23,14 @@ pub(crate) fn verifier(authorities: &[u8]) -> Result<Arc<dyn ServerCertVerifier>
     if !authorities.is_empty() && roots.is_empty() {
         return Err("unable to load root certificates: unable to parse bytes as PEM block".to_owned());
     }
-    // A machine that believes nobody has no verifier.
+    // A system without trusted CAs has no verifier.
     let signed = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build().ok();
     let known = if authorities.is_empty() { Vec::new() } else { bundle };
     Ok(server_verifier(Bundle { known, signed }))
 }
 
-/// Believes what the authorities signed, and the certificates of a configured bundle themselves: a server's is often its own
-/// authority, and Go takes it for both.
+/// Trusts certificates signed by the CAs, and the certificates of a configured bundle themselves. A server's
+/// certificate is often its own CA, and Go accepts it as both.
 struct Bundle {
     known: Vec<CertificateDer<'static>>,
     signed: Option<Arc<WebPkiServerVerifier>>,

@@ -17,7 +17,7 @@ use crate::contract::{Context, Request};
 use crate::input::options::{Validation, WriteOptions};
 use crate::input::{decode, extent};
 
-/// What its body comes as.
+/// The content type of an apply request.
 pub(crate) const FORM: &str = "application/apply-patch+yaml";
 
 /// The configuration that a request applies.
@@ -27,7 +27,7 @@ pub(crate) struct Configuration<'a> {
     target: &'a Target,
     subresource: &'a str,
     wanted: Value,
-    /// Fields that stand twice in the body.
+    /// Fields that appear twice in the body.
     duplicates: Vec<String>,
     pub(crate) options: WriteOptions,
 }
@@ -53,7 +53,7 @@ impl<'a> Configuration<'a> {
         Ok(Self { engine, context, target, subresource, wanted: parsed.value, duplicates: parsed.duplicates, options })
     }
 
-    /// What it says has to be of the kind that it is applied to, and not about managers.
+    /// Checks that the configuration has the target's kind and no managed fields.
     fn check(&self, kind: &Kind) -> Result<(), Status> {
         let named = GroupVersionKind::from_api_version(
             self.wanted["apiVersion"].as_str().unwrap_or_default(),

@@ -11,8 +11,8 @@ use crate::contract::trace::Origin;
 use crate::contract::{Context, Stored, UserInfo};
 
 impl Engine {
-    /// What is kept beside the version that `context` writes. `old` is the version before (None for a create), `new` the
-    /// object it becomes (None for a delete).
+    /// Returns the cause stored with the version that `context` writes. `old` is the previous version (`None` for a
+    /// create), and `new` the resulting object (`None` for a delete).
     pub(crate) fn cause(
         &self,
         context: &Context,
@@ -26,7 +26,8 @@ impl Engine {
         match origin {
             Origin::Client => {}
             Origin::Inferred(since) => (cause.intent_time, cause.inferred) = (since, true),
-            // The request could not join the trace: nobody knew the object when it came. What it writes still does.
+            // The request could not join the trace, because the object was unknown when it arrived. Its write still
+            // joins it.
             Origin::Silent => {
                 let object = new.or(old.map(|(_, value)| value))?;
                 if let Some(found) = self.inferred(context, before, object) {
@@ -43,8 +44,8 @@ impl Engine {
         Some(cause)
     }
 
-    /// What a write without a trace belongs to: the object's intent, else its owner's, while that is young. Of a service
-    /// account's writes only those of what has a controller are taken for reactions.
+    /// Infers the cause of an untraced write: the object's intent, or else its owner's, if it is recent. A service
+    /// account's write counts as a reaction only if the object has a controller.
     pub(super) fn inferred(&self, context: &Context, before: Option<&Cause>, object: &Value) -> Option<Cause> {
         if !is_component(&context.user) && meta::controller(object).is_none() {
             return None;
@@ -59,7 +60,7 @@ impl Engine {
         let owner = meta::controller(object)?;
         let (group, version) = trireme_machinery::gvk::split_api_version(owner.api_version);
         let kind = self.kinds().by_kind(group, version, owner.kind)?;
-        // An object that is to be made may leave its namespace to the request.
+        // An object being created may omit its namespace and use the request's.
         let namespace = match meta::namespace(object) {
             _ if !kind.namespaced => "",
             "" => &context.info.namespace,
@@ -70,12 +71,12 @@ impl Engine {
     }
 }
 
-/// Whether a write without a trace by this user may be a reaction to an object.
+/// Whether an untraced write by this user may be a reaction to an object.
 pub(super) fn may_react(user: &UserInfo) -> bool {
     user.node_name().is_some() || user.service_account().is_some() || is_component(user)
 }
 
-/// Identities that carry a trace on, because they react to objects.
+/// Whether the user is a component that propagates traces because it reacts to objects.
 pub(super) fn is_component(user: &UserInfo) -> bool {
     let in_kube_system = user.service_account().is_some_and(|(namespace, _)| namespace == "kube-system");
     let known = matches!(
@@ -90,7 +91,7 @@ pub(super) fn is_component(user: &UserInfo) -> bool {
     known || in_kube_system || user.node_name().is_some()
 }
 
-/// Whether more changed than the status, managed fields and what the API server counts.
+/// Whether anything changed other than the status, managed fields and the API server's counters.
 fn changes_intent(old: &Value, new: &Value) -> bool {
     fn wanted<'a>(map: Option<&'a Map<String, Value>>, without: &[&str]) -> Vec<(&'a String, &'a Value)> {
         map.into_iter().flatten().filter(|(key, _)| !without.contains(&key.as_str())).collect()

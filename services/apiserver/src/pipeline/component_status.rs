@@ -65,7 +65,7 @@ impl Engine {
         let kind = Registry::builtin().by_resource("coordination.k8s.io", "v1", "leases");
         let kind = kind.ok_or_else(Status::unknown_resource)?;
         let target = Target { kind, namespace: "kube-system".to_owned(), name: String::new() };
-        // From the cache, which responds without a store too.
+        // Read from the cache, which works even if the store is unavailable.
         let cached = ListOptions { revision: Some(0), ..ListOptions::default() };
         let leases = self.list_objects(context, &target, &cached).await?.items;
         let leases: Vec<Value> = leases.iter().map(|lease| lease.value()).collect();

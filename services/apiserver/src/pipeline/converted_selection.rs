@@ -11,7 +11,7 @@ use super::versions;
 use crate::cache::{Change, Event, Selection};
 use crate::conversion::{Converter, is_by_webhook};
 
-/// What of a selection can be said of objects as they are stored; None if that is all of it.
+/// Returns the part of a selection that can be evaluated on stored objects, or `None` if all of it can.
 pub(super) fn before_conversion(kind: &Kind, selection: &Selection) -> Option<Selection> {
     let of_every_version =
         |wanted: &fields::Requirement| matches!(wanted.field.as_str(), "metadata.name" | "metadata.namespace");
@@ -21,7 +21,7 @@ pub(super) fn before_conversion(kind: &Kind, selection: &Selection) -> Option<Se
     Some(Selection { fields: fields::Selector::everything(), ..selection.clone() })
 }
 
-/// Events of a watch that may belong to its selection.
+/// Watch events that may match the selection.
 pub(super) struct UnfilteredEvents {
     selection: Arc<Selection>,
     events: Vec<Arc<Event>>,
@@ -42,7 +42,7 @@ impl UnfilteredEvents {
         self.events.clear();
     }
 
-    /// Those that do belong to it, in the version that is asked for, and what they are to it.
+    /// Returns the matching events, converted to the requested version, and how each affects the selection.
     pub(super) async fn judge(&self, converter: &Converter, kind: &Arc<Kind>) -> Result<Vec<(Change, Event)>, Status> {
         let objects = self.events.iter().flat_map(|event| iter::once(&event.object).chain(&event.previous));
         let mut converted = versions::in_version(converter, kind, objects.cloned().collect()).await?.into_iter();

@@ -13,13 +13,13 @@ use crate::contract::Context;
 use crate::storage::txn::Change;
 use crate::storage::{Outcome, Transaction};
 
-/// What the caller must be allowed to do, beside `delete`.
+/// The verb that the caller needs in addition to `delete`.
 const VERB: &str = "unsafe-delete-ignore-read-errors";
 /// Marks the audit record of such a request.
 const ANNOTATION: &str = "apiserver.k8s.io/unsafe-delete-ignore-read-error";
 
 impl Engine {
-    /// Removes the object's key from the store, unless its value can be read: that is a conflict.
+    /// Removes the object's key from the store. Returns a conflict if its value is readable.
     pub(super) async fn delete_corrupt(
         &self,
         context: &Context,

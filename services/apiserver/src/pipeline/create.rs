@@ -17,7 +17,7 @@ use crate::auth::Attributes;
 use crate::contract::{Companions, Context};
 use crate::input::options::WriteOptions;
 
-/// How often a generated name, or the place of a companion, is chosen anew.
+/// How many times a generated name or a companion's allocation is attempted.
 const TRIES: usize = 8;
 
 impl Engine {
@@ -57,7 +57,7 @@ impl Engine {
         Err(refusal.unwrap_or_else(|| Status::internal("no try was made")))
     }
 
-    /// One try. The inner error is of a kind that another try may not meet.
+    /// Makes one attempt. The inner error is retryable.
     async fn try_create(
         &self,
         write: &Writing<'_>,
@@ -86,12 +86,12 @@ impl Engine {
             }
             return Ok(Ok(dry_run_result(&target.kind, object)));
         }
-        // Only what is written must not have one, and what is no number counts as none.
+        // The resourceVersion must be unset only when the object is written. A non-numeric one counts as unset.
         if meta::revision(&object) != 0 {
             let why = "resourceVersion should not be set on objects to be created";
             return Err(Status::failure(500, Reason::Unknown, why));
         }
-        // Admission may have taken seconds, in which its definition was finalized.
+        // The CRD may have been finalized during admission, which can take seconds.
         self.check_defined(target, &name)?;
         match write.persist(&key, None, Some(object), companions).await? {
             Committed::Done(stored) => Ok(Ok(self.answer(&target.kind, stored).await?)),
@@ -104,7 +104,7 @@ impl Engine {
         }
     }
 
-    /// Refuses a new object whose definition is on its way out, or gone.
+    /// Rejects a new object whose CRD is terminating or deleted.
     fn check_defined(&self, target: &Target, name: &str) -> Result<(), Status> {
         let kind = &target.kind;
         if kind.custom.is_none() {
@@ -118,7 +118,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether the caller may create what the request updates. A create has been judged as such at the door.
+    /// Checks that the caller may create the object that the request updates. A create request was already authorized
+    /// for that.
     pub(super) async fn may_create(&self, context: &Context) -> Result<(), Status> {
         if context.internal || !matches!(context.info.verb.as_str(), "update" | "patch") {
             return Ok(());
@@ -134,7 +135,7 @@ impl Engine {
     }
 }
 
-/// Gives an object a name that has but the begin of one. Whether it was so.
+/// Generates a name for an object that has only a `generateName`. Returns whether it did.
 fn name(object: &mut Value) -> bool {
     let generated = meta::name(object).is_empty() && !meta::generate_name(object).is_empty();
     if generated {
@@ -144,7 +145,7 @@ fn name(object: &mut Value) -> bool {
     generated
 }
 
-/// The refusal of a name that is taken.
+/// The error for a name that already exists.
 fn exists(target: &Target, name: &str, generated: bool) -> Status {
     if generated {
         Status::generate_name_conflict(&target.resource(), name, 1)
@@ -153,7 +154,7 @@ fn exists(target: &Target, name: &str, generated: bool) -> Status {
     }
 }
 
-/// Takes away what only the API server says about an object.
+/// Removes the fields that only the API server may set.
 fn wipe_system_fields(object: &mut Value) {
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         for key in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {

@@ -22,19 +22,19 @@ use crate::error::overdue;
 use crate::input::delete_options::DeleteOptions;
 use crate::input::options::ListOptions;
 
-/// What a deletion answers.
+/// The response to a deletion.
 #[derive(Debug)]
 pub(crate) enum Deleted {
-    /// The object: as it was last, or as it waits for its end.
+    /// The object: its last version, or its state while terminating.
     Object(ObjectBody),
-    /// That it is gone.
+    /// A Status that confirms the removal.
     Gone(Box<Status>),
 }
 
 // === impl Engine ===
 
 impl Engine {
-    /// Deletes one object. The second part says that it was removed.
+    /// Deletes one object. The second value is whether it was removed.
     pub(crate) async fn delete_object(
         &self,
         context: &Context,
@@ -94,8 +94,8 @@ impl Engine {
         Ok(Ok((Deleted::Object(stays), false)))
     }
 
-    /// Takes an object out of the store. What this deletion both marks and removes, a Pod without grace, is written as marked
-    /// first: who watches Pods counts on a `deletionTimestamp` in the last that it hears of one.
+    /// Removes an object from the store. If this deletion both marks and removes it (a Pod with no grace period), the
+    /// marked version is written first, because Pod watchers expect a `deletionTimestamp` in the last event.
     async fn remove(&self, write: &Writing<'_>, key: &str, old: Old<'_>, mut last: Value) -> Tried<Deleted> {
         let (kind, (_, before)) = (&write.target.kind, old);
         let mut marked = None;
@@ -109,7 +109,7 @@ impl Engine {
         let companions = self.companions_for(kind)?.map(|hooks| hooks.delete(before)).unwrap_or_default();
         let removed = match (write.replace(key, old, None, companions).await?, marked) {
             (Ok(removed), _) => removed,
-            // Somebody saw the mark and was quicker. What has its name by now is another object.
+            // Another client saw the mark and removed it first. Any object that now has this name is a different one.
             (Err(Base { stored, .. }), Some(marked)) if stored.as_ref().is_none_or(|now| now.uid != marked.uid) => {
                 marked
             }
@@ -119,8 +119,8 @@ impl Engine {
         Ok(Ok(gone(kind, last)))
     }
 
-    /// Deletes every object of a list, some at a time, and answers the list. After a failure no more are begun; it is the
-    /// answer once those under way have ended.
+    /// Deletes every object of a list with limited concurrency, and returns the list. After a failure no more deletions
+    /// start, and the error is returned once those in flight have finished.
     pub(crate) async fn delete_collection(
         &self,
         context: &Context,
@@ -153,7 +153,7 @@ impl Engine {
     }
 }
 
-/// The answer for an object that was removed.
+/// The response for a removed object.
 fn gone(kind: &Kind, last: Value) -> Deleted {
     if kind.rules.returns_deleted {
         return Deleted::Object(ObjectBody::Value(last));
@@ -167,15 +167,15 @@ fn gone(kind: &Kind, last: Value) -> Deleted {
     }))))
 }
 
-/// What a client should know that left it to the kind what becomes of an object's dependents.
+/// Returns the warning for a client that relies on the kind's default propagation policy.
 pub(crate) fn warning(kind: &Kind, options: &DeleteOptions) -> Option<&'static str> {
     let left_open = options.propagation.is_none() && options.orphan_dependents.is_none();
     kind.rules.propagation_warning.filter(|_| left_open)
 }
 
-/// Whether this is the object, and the version of it, that the options name.
+/// Checks the options' uid and resourceVersion preconditions.
 pub(crate) fn check_preconditions(kind: &Kind, old: &Value, options: &DeleteOptions) -> Result<(), Status> {
-    // Here upstream names the kind where it names the resource elsewhere.
+    // Upstream uses the kind here, although it uses the resource elsewhere.
     let resource = GroupResource::new(&*kind.group, &*kind.kind);
     if let Some(uid) = options.uid.as_deref().filter(|uid| *uid != meta::uid(old)) {
         let why = format!(

@@ -7,27 +7,27 @@ use trireme_machinery::meta::{self, FOREGROUND, ORPHAN};
 
 use crate::input::delete_options::{DeleteOptions, Propagation};
 
-/// The most seconds that a duration of Go holds: 292 years. A longer grace ends then; upstream's wraps around.
+/// The maximum Go duration in seconds: 292 years. A longer grace period is clamped to it; upstream's overflows.
 const LONGEST: i64 = i64::MAX / 1_000_000_000;
 
-/// What a deletion does to an object, decided on one version of it.
+/// The effect of a deletion on one version of an object.
 #[derive(Debug, PartialEq)]
 pub(super) enum Plan {
-    /// It goes, and was last like this.
+    /// Remove the object; this is its final state.
     Remove(Value),
-    /// It stays, changed like this.
+    /// Keep the object, updated to this.
     Mark(Value),
-    /// It stays as it is: it is being deleted already.
+    /// Leave the object unchanged: it is already being deleted.
     Wait,
 }
 
-/// What a deletion makes of an object's time to end.
+/// The effect of a deletion on an object's grace period.
 enum Grace {
-    /// It has none, or none left.
+    /// It has no grace period, or none left.
     None,
-    /// It keeps the one that it has.
+    /// It keeps its current grace period.
     Running,
-    /// It has so many seconds, which end then.
+    /// The end of its grace period, and the length in seconds.
     Until(Timestamp, i64),
 }
 
@@ -61,7 +61,7 @@ pub(super) fn plan(kind: &Kind, old: &Value, options: &DeleteOptions, now: Times
     if new == *old { Plan::Wait } else { Plan::Mark(new) }
 }
 
-/// Whether an update takes the last thing away that kept a deleted object.
+/// Whether an update removes the last thing that blocked an object's deletion.
 pub(super) fn is_done(kind: &Kind, new: &Value, old: &Value) -> bool {
     meta::is_deleting(old)
         && meta::deletion_grace_period_seconds(old).unwrap_or(0) == 0
@@ -69,7 +69,7 @@ pub(super) fn is_done(kind: &Kind, new: &Value, old: &Value) -> bool {
         && !kind.hooks.is_held(new)
 }
 
-/// A grace is given once, and can only be shortened after that. A negative one is one second.
+/// A grace period is set once, and can only be shortened afterwards. A negative one becomes one second.
 fn grace(kind: &Kind, old: &Value, requested: Option<i64>, now: Timestamp) -> Grace {
     let not_negative = |seconds: i64| if seconds < 0 { 1 } else { seconds };
     let requested = requested.map(not_negative);
@@ -81,7 +81,7 @@ fn grace(kind: &Kind, old: &Value, requested: Option<i64>, now: Timestamp) -> Gr
     }
     let Some(shorter) = requested.filter(|seconds| *seconds < current) else { return Grace::Running };
     let end = shift(shift(end, -current), shorter);
-    // Where that is past one second is left, so that a graceful deletion does not become a forced one.
+    // If the new end has passed, leave one second so that a graceful deletion does not become a forced one.
     if end < now { Grace::Until(now, shorter.min(1)) } else { Grace::Until(end, shorter) }
 }
 
@@ -89,7 +89,8 @@ fn shift(at: Timestamp, seconds: i64) -> Timestamp {
     at.checked_add(SignedDuration::from_secs(seconds.clamp(-LONGEST, LONGEST))).unwrap_or(at)
 }
 
-/// Leaves the object that finalizer of the garbage collector which the options ask for, else the object, else its kind.
+/// Sets the garbage collector finalizer that the options request, falling back to the object's and then to the kind's
+/// default.
 fn propagate(kind: &Kind, object: &mut Value, options: &DeleteOptions) {
     const FINALIZERS: [(&str, Propagation); 2] = [(ORPHAN, Propagation::Orphan), (FOREGROUND, Propagation::Foreground)];
     let of_kind = match kind.rules.propagation {
@@ -131,7 +132,7 @@ mod tests {
         new
     }
 
-    /// The second at which the grace ends, and how long it is.
+    /// The second at which the grace period ends, and its length.
     fn ends(object: &Value) -> (i64, Option<i64>) {
         (meta::deletion_timestamp(object).unwrap().as_second(), meta::deletion_grace_period_seconds(object))
     }

@@ -28,14 +28,14 @@ use crate::input::options::{self, ListOptions, WriteOptions};
 // === impl Engine ===
 
 impl Engine {
-    /// Does what the request asks for. The caller is known and may do it.
+    /// Executes a request that has been authenticated and authorized.
     pub(crate) async fn dispatch(&self, context: &Context, request: &Request) -> Result<Answer, Status> {
         let info = &request.info;
         let parts = self.parts()?;
         if !info.is_resource {
             return self.outside(request).await;
         }
-        // The REST door has passed it on.
+        // The REST endpoint proxies such requests itself.
         if parts.handler.is_elsewhere(&info.path) {
             return Err(Status::unknown_resource().with_cause(
                 cause::SERVED_ELSEWHERE,
@@ -91,7 +91,7 @@ impl Engine {
         }
     }
 
-    /// Answers a path outside of the API's objects.
+    /// Serves a non-resource path.
     async fn outside(&self, request: &Request) -> Result<Answer, Status> {
         let path = request.info.path.as_str();
         if path == "/version" && request.info.verb != "get" {
@@ -144,7 +144,7 @@ impl Engine {
         let sent = sent(target, request)?;
         let read = || -> Result<Value, Status> {
             let mut new = decode::object(context, &sent.kind, request, options.validation)?;
-            // Before anybody looks whether there is such an object.
+            // Checked before the object is looked up.
             check_place(&mut new, target)?;
             mutation::dedup_owners(context, &mut new, false);
             Ok(new)
@@ -201,7 +201,7 @@ impl Engine {
     }
 }
 
-/// What the body of an update or a patch is about: the object, or its Scale.
+/// The target that the body of an update or patch describes: the object or its Scale.
 fn sent<'a>(target: &'a Target, request: &Request) -> Result<Cow<'a, Target>, Status> {
     if request.info.subresource == SCALE {
         return Ok(Cow::Owned(Target { kind: scale::kind()?.clone(), ..target.clone() }));
@@ -213,26 +213,26 @@ fn object(code: u16, kind: &Arc<Kind>, object: ObjectBody) -> Answer {
     Answer::Object(ObjectAnswer { code, kind: Some(kind.clone()), object })
 }
 
-/// The verbs of the resource, or of its subresource.
+/// Checks that the resource or subresource supports the verb.
 fn check_verb(kind: &Kind, request: &Request) -> Result<(), Status> {
     let info = &request.info;
     let allowed = match kind.subresource(&info.subresource) {
         Some(subresource) => subresource.verbs.contains(&info.verb),
         None => kind.has_verb(&info.verb),
     };
-    // A collection is created into and an object is changed, never the other way round.
+    // A create targets a collection and a change targets an object, never the reverse.
     let fits = match info.verb.as_str() {
         "create" => info.name.is_empty() == info.subresource.is_empty(),
         "get" | "update" | "patch" | "delete" => !info.name.is_empty(),
         "deletecollection" => info.name.is_empty(),
         _ => true,
     };
-    // Across namespaces one can only look around.
+    // Only reads are allowed across namespaces.
     let placed = !kind.namespaced || !info.namespace.is_empty() || matches!(&*info.verb, "get" | "list" | "watch");
     if allowed && fits && placed { Ok(()) } else { Err(method_not_allowed()) }
 }
 
-/// A name that is looked up has to be one step of a key. Lists and watches only compare it.
+/// A name used for a lookup must be a single key segment. Lists and watches only compare it.
 fn check_name(request: &Request) -> Result<(), Status> {
     let info = &request.info;
     let faults = names::is_path_segment(&info.name);

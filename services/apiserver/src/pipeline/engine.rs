@@ -30,66 +30,66 @@ pub(crate) struct Engine {
     inner: Arc<Inner>,
 }
 
-/// What an engine is made of.
+/// The engine's shared state.
 pub(crate) struct Inner {
-    /// What all keys in the store begin with.
+    /// The prefix of all keys in the store.
     pub(crate) root: Arc<str>,
     /// The store.
     pub(crate) client: Client,
     /// The watch cache.
     pub(crate) cache: Cache,
-    /// The same, as others see it.
+    /// The watch cache as exposed to other components.
     pub(crate) reader: CacheReader,
     /// Read indexes.
     pub(crate) reads: ReadIndex,
-    /// Which values are sealed.
+    /// The configuration for encryption at rest.
     pub(crate) sealing: Encryption,
     /// Leases of Events.
     pub(crate) event_leases: Leases,
-    /// How old a cause may be that a reaction joins.
+    /// The maximum age of a cause that a reaction may join.
     pub(crate) trace_window: Duration,
-    /// The shortest time of a watch that sets none.
+    /// The minimum duration of a watch that sets no timeout.
     pub(crate) min_watch: Duration,
-    /// What a request may take that does not say.
+    /// The default request timeout.
     pub(crate) request_timeout: Duration,
-    /// How many requests are served at once.
+    /// The limits on concurrent requests.
     pub(crate) limits: Limits,
-    /// Where audit events go.
+    /// The audit policy and backends.
     pub(crate) audit: Option<Audit>,
     /// The server's health checks.
     pub(crate) health: Health,
-    /// How many objects of a collection are deleted at a time.
+    /// The number of concurrent deletions when a collection is deleted.
     pub(crate) delete_workers: usize,
     /// Whether writes are attributed and the change feed is served.
     pub(crate) change_feed: bool,
-    /// Since when there is a server, and for how long `/livez` takes what begins with it for done.
+    /// When the server started, and for how long `/livez` treats post-start hooks as complete.
     pub(super) begun: Instant,
     pub(super) livez_grace: Duration,
     pub(super) roles: Roles,
     parts: OnceLock<Parts>,
 }
 
-/// What is built on top of objects and asked by the engine. Given once, before the doors open.
+/// The components that are built on stored objects and called by the engine. Set once, before the listeners open.
 pub(crate) struct Parts {
-    /// Who asks.
+    /// Authenticates requests.
     pub(crate) authenticator: Authenticator,
-    /// Whether they may.
+    /// Authorizes requests.
     pub(crate) authorizer: Authorizer,
-    /// Plugins that change or refuse writes.
+    /// The admission plugins, which mutate or reject writes.
     pub(crate) admission: admission::Chain,
-    /// Between the versions of a kind.
+    /// Converts between the versions of a kind.
     pub(crate) converter: Converter,
-    /// Writes that go along with those of a kind, by group and resource.
+    /// The writes that accompany those of a kind, by group and resource.
     pub(crate) companions: HashMap<(String, String), Arc<dyn Companions>>,
-    /// What is asked of an object beside itself.
+    /// Handles subresource requests.
     pub(crate) handler: Arc<dyn Handler>,
-    /// Documents outside of the API's objects.
+    /// The documents served at non-resource paths.
     pub(crate) documents: Vec<Arc<dyn Documents>>,
 }
 
-/// What [`Engine::new`] takes.
+/// The arguments of [`Engine::new`].
 pub(crate) struct Foundation {
-    /// What all keys in the store begin with.
+    /// The prefix of all keys in the store.
     pub(crate) root: Arc<str>,
     /// The store.
     pub(crate) client: Client,
@@ -97,36 +97,36 @@ pub(crate) struct Foundation {
     pub(crate) cache: Cache,
     /// Read indexes.
     pub(crate) reads: ReadIndex,
-    /// Which values are sealed.
+    /// The configuration for encryption at rest.
     pub(crate) sealing: Encryption,
-    /// How long Events are kept.
+    /// The TTL of Events.
     pub(crate) event_ttl: Duration,
-    /// For how long they share a lease of the store.
+    /// For how long new Events reuse one store lease.
     pub(crate) event_lease_reuse: Duration,
-    /// For how long `/livez` takes what begins with the server for done.
+    /// For how long `/livez` treats post-start hooks as complete.
     pub(crate) livez_grace: Duration,
-    /// How old a cause may be that a reaction joins.
+    /// The maximum age of a cause that a reaction may join.
     pub(crate) trace_window: Duration,
-    /// The shortest time of a watch that sets none.
+    /// The minimum duration of a watch that sets no timeout.
     pub(crate) min_watch: Duration,
-    /// What a request may take that does not say.
+    /// The default request timeout.
     pub(crate) request_timeout: Duration,
-    /// How many requests are served at once.
+    /// The limits on concurrent requests.
     pub(crate) limits: Limits,
-    /// Where audit events go.
+    /// The audit policy and backends.
     pub(crate) audit: Option<Audit>,
     /// The server's health checks.
     pub(crate) health: Health,
-    /// How many objects of a collection are deleted at a time.
+    /// The number of concurrent deletions when a collection is deleted.
     pub(crate) delete_workers: usize,
     /// Whether writes are attributed and the change feed is served.
     pub(crate) change_feed: bool,
 }
 
-/// Where an object is, or where a kind's objects are.
+/// The object or collection that a request addresses.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
-    /// The kind in the version that is asked for.
+    /// The kind in the requested version.
     pub(crate) kind: Arc<Kind>,
     /// The namespace; empty for cluster-scoped kinds and for all namespaces.
     pub(crate) namespace: String,
@@ -165,22 +165,22 @@ impl Engine {
         }
     }
 
-    /// Gives the engine its parts; a second time does nothing.
+    /// Sets the engine's parts. Later calls do nothing.
     pub(crate) fn equip(&self, parts: Parts) {
         let _ = self.inner.parts.set(parts);
     }
 
-    /// The parts, once they are there.
+    /// Returns the parts, once they are set.
     pub(crate) fn parts(&self) -> Result<&Parts, Status> {
         self.inner.parts.get().ok_or_else(|| Status::service_unavailable("the API server is starting"))
     }
 
-    /// Whether a header of this name, in lower case, may say who asks.
+    /// Whether authentication may read the header with this lowercase name.
     pub(crate) fn reads_header(&self, name: &str) -> bool {
         self.inner.parts.get().is_some_and(|parts| parts.authenticator.reads(name))
     }
 
-    /// The kind that a request is for; 404 in Kubernetes' words where there is none.
+    /// Resolves a request's target. Returns Kubernetes' 404 if the kind does not exist.
     pub(crate) fn target(&self, info: &RequestInfo) -> Result<Target, Status> {
         let kind = self
             .kinds()
@@ -199,23 +199,23 @@ impl Engine {
         Ok(Target { kind, namespace, name: info.name.clone() })
     }
 
-    /// The kinds that are served now.
+    /// The kinds currently served.
     pub(crate) fn kinds(&self) -> Arc<Registry> {
         self.cache.kinds()
     }
 
-    /// How a kind is read from the store; kinds that are not stored have no codec.
+    /// Returns a kind's storage codec. Kinds that are not stored have none.
     pub(crate) fn codec(&self, kind: &Kind) -> Result<Codec, Status> {
         self.cache.codec(&kind.storage).ok_or_else(Status::unknown_resource)
     }
 
-    /// The key of an object, or what the keys of a collection begin with.
+    /// The key of an object, or the key prefix of a collection.
     pub(crate) fn key(&self, kind: &Kind, namespace: &str, name: &str) -> String {
         keys::key(&self.root, &kind.storage, namespace, name)
     }
 
-    /// Waits, for a moment, until the cache has a revision of our own making, so that the client's next read by any of
-    /// the API server's parts sees it.
+    /// Waits briefly until the cache has a revision that this server wrote, so that every part of the API server sees
+    /// it on the client's next read.
     pub(crate) async fn settle(&self, revision: i64, context: &Context) {
         const TIMEOUT: Duration = Duration::from_millis(50);
         let until = context.deadline.min(Instant::now() + TIMEOUT);
@@ -245,18 +245,18 @@ impl Target {
     }
 }
 
-/// Whether the request names a namespace just where its kind has one. It was authorized in the namespace that it names, and so
-/// must reach nothing outside of that.
+/// Whether the request's namespace fits the kind's scope. The request was authorized for the namespace it names, so it
+/// must not reach anything outside it.
 fn is_in_scope(kind: &Kind, info: &RequestInfo) -> bool {
     if !info.namespace.is_empty() {
         return kind.namespaced || info.is_own_namespace();
     }
-    // Across namespaces there is the collection, and no path leads further.
+    // Across namespaces, only the collection can be addressed.
     let of_collection = matches!(info.verb.as_str(), "list" | "watch" | "create" | "deletecollection");
     !kind.namespaced || (of_collection && info.parts.len() <= 1)
 }
 
-/// 405: the resource is there, the method is not.
+/// 405: the resource exists but does not support the method.
 pub(crate) fn method_not_allowed() -> Status {
     Status::failure(405, Reason::MethodNotAllowed, "the server does not allow this method on the requested resource")
         .with_details(Details::default())

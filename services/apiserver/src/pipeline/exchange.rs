@@ -17,17 +17,17 @@ use super::watch::Watcher;
 use crate::contract::record::Ending;
 use crate::contract::{Body, Context, Page, RawAnswer, Request, Stored};
 
-/// What comes back.
+/// A response.
 pub(crate) enum Answer {
     /// An object.
     Object(ObjectAnswer),
-    /// A Status: of success (a delete) or of failure.
+    /// A Status that reports success (of a delete) or failure.
     Status(Box<Status>),
     /// Objects of a kind.
     List(Box<ListAnswer>),
     /// The events of a selection.
     Watch(Box<Watcher>),
-    /// Bytes that are neither: health, metrics, discovery documents, logs.
+    /// Any other body: health, metrics, discovery documents, logs.
     Raw(RawAnswer),
 }
 
@@ -44,13 +44,14 @@ impl Answer {
         }
     }
 
-    /// One that somebody else writes: only its code is known here.
+    /// A response that is written elsewhere. Only its code is known here.
     pub(super) fn written_elsewhere(code: u16) -> Self {
         let body = Body::Full(Bytes::new());
         Self::Raw(RawAnswer { code, content_type: String::new(), headers: Vec::new(), body })
     }
 
-    /// Keeps what records the answer's end until then. One that is there as a whole has ended.
+    /// Holds the guard that records the end of the response until it ends. A response that is not streamed ends
+    /// immediately.
     pub(super) fn ends_with(&mut self, ending: Ending) {
         match self {
             Self::Watch(watcher) => watcher.ending = Some(ending),
@@ -75,23 +76,23 @@ impl From<Page> for Answer {
     }
 }
 
-/// An object and the code it goes out with.
+/// An object and its HTTP status code.
 #[derive(Debug)]
 pub(crate) struct ObjectAnswer {
     /// 200, 201 or 202.
     pub(crate) code: u16,
-    /// The kind of the object as it is asked for; None where no table of ours knows it.
+    /// The object's kind in the requested version, or `None` if it is not a registered kind.
     pub(crate) kind: Option<Arc<Kind>>,
     /// The object.
     pub(crate) object: ObjectBody,
 }
 
-/// An object, encoded already or not yet.
+/// An object that may already be encoded.
 #[derive(Debug, Clone)]
 pub(crate) enum ObjectBody {
     /// From the watch cache.
     Stored(Arc<Stored>),
-    /// Made for this answer.
+    /// Built for this response.
     Value(Value),
 }
 
@@ -124,7 +125,7 @@ impl ObjectBody {
         }
     }
 
-    /// The span of the write that made the object what it is meant to be.
+    /// The span of the write that set the object's desired state.
     pub(crate) fn intent(&self) -> Option<TraceParent> {
         match self {
             Self::Stored(stored) => stored.cause.as_deref().and_then(|cause| cause.intent),
@@ -133,13 +134,13 @@ impl ObjectBody {
     }
 }
 
-/// What is asked of an object beside itself, and kinds that are answered and never stored.
+/// Handles subresources, and kinds that are served but never stored.
 #[async_trait]
 pub(crate) trait Handler: Send + Sync {
-    /// Answers the request; None leaves it to the engine.
+    /// Handles the request, or returns `None` to leave it to the engine.
     async fn handle(&self, context: &Context, request: &Request) -> Option<Result<Answer, Status>>;
 
-    /// Whether another API server answers what is asked at this path.
+    /// Whether another API server serves this path.
     fn is_elsewhere(&self, path: &str) -> bool {
         let _ = path;
         false

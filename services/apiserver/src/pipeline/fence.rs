@@ -16,23 +16,23 @@ use super::persist::Write;
 use crate::contract::{Context, Stored};
 use crate::storage::keys;
 
-/// Where claim records are.
+/// The namespace of shard leases.
 const NAMESPACE: &str = "kube-system";
 
 impl Engine {
-    /// The key of the record of a fence's claim.
+    /// The key of a fence's shard lease.
     pub(crate) fn claim_key(&self, fence: &Fence) -> String {
         keys::key(&self.root, "leases", NAMESPACE, &fence.claim)
     }
 
-    /// Refuses a write outside of the claim's shard.
+    /// Rejects a write outside the lease's shard.
     pub(crate) async fn check_shard(&self, context: &Context, fence: &Fence, write: &Write<'_>) -> Result<(), Status> {
         let Some(record) = self.claim_record(context, fence).await? else {
-            // It is gone or has moved on: the transaction says so.
+            // The lease was deleted or has a new epoch. The transaction reports that.
             return Ok(());
         };
         let annotations = record.glance().annotations.unwrap_or_default();
-        // A worker that takes a claim over compares the other's Lease, which is about no keys.
+        // A worker that takes over a shard lease fences on the other worker's Lease, which covers no keys.
         let Some(selector) = annotations.get(SELECTOR) else { return Ok(()) };
         let keys: Range = selector.parse().map_err(|error| Status::internal(format!("{}: {error}", fence.claim)))?;
         let outside = |what: String| {
@@ -46,7 +46,7 @@ impl Engine {
         }
     }
 
-    /// The record that the claim's epoch names.
+    /// Returns the shard lease at the fence's epoch.
     async fn claim_record(&self, context: &Context, fence: &Fence) -> Result<Option<Arc<Stored>>, Status> {
         if fence.epoch == 0 {
             return Ok(None);
@@ -62,8 +62,8 @@ impl Engine {
     }
 }
 
-/// What decides in which shard the write is. The uid of a cluster-scoped object that is about to be made decides nothing:
-/// its writer did not know it.
+/// Returns the value that determines the write's shard. The uid of a cluster-scoped object being created is not used,
+/// because its writer did not know it.
 fn place<'a>(write: &Write<'a>) -> &'a str {
     let resource = write.kind.group_resource();
     match (write.old, write.new) {
@@ -76,7 +76,7 @@ fn place<'a>(write: &Write<'a>) -> &'a str {
     }
 }
 
-/// The name of what is written.
+/// The name of the object being written.
 pub(crate) fn object_name<'a>(write: &Write<'a>) -> &'a str {
     match (write.new, write.old) {
         (Some(object), _) => meta::name(object),
@@ -85,7 +85,7 @@ pub(crate) fn object_name<'a>(write: &Write<'a>) -> &'a str {
     }
 }
 
-/// 409: the writer has not, or no longer, the claim over what it writes. Not to be repeated.
+/// 409: the writer does not hold the shard lease for the object. The write must not be retried.
 pub(crate) fn claim_lost(resource: &GroupResource, name: &str, why: String) -> Status {
     let mut refusal = Status::conflict(resource, name, &why);
     let details = refusal.details.get_or_insert_with(|| Box::new(Details::default()));
@@ -98,7 +98,7 @@ pub(crate) fn claim_lost(resource: &GroupResource, name: &str, why: String) -> S
     refusal
 }
 
-/// The words for a claim that moved on.
+/// The message for a shard lease whose epoch has changed.
 pub(crate) fn moved_on(fence: &Fence, epoch: i64) -> String {
     format!("the claim {} is at epoch {epoch}, not {}", fence.claim, fence.epoch)
 }

@@ -2,10 +2,10 @@
 
 use trireme_service::pages::Page;
 
-/// How the checks of what begins with the server are named.
+/// The name prefix of post-start hook checks.
 const BEGINNING: &str = "poststarthook/";
 
-/// A page as it is for so long: `/livez` takes what begins with the server for done.
+/// Adjusts a health response during the grace period, in which `/livez` treats post-start hooks as complete.
 pub(super) fn lenient(path: &str, is_verbose: bool, page: Page) -> Page {
     let Some(check) = path.strip_prefix("/livez").filter(|_| page.status == 500) else { return page };
     let check = check.trim_start_matches('/');
@@ -36,7 +36,7 @@ mod tests {
 
     use super::*;
 
-    /// As upstream's `TestLivezGracePeriod`: only its own pages wait, and only for what begins.
+    /// Like upstream's `TestLivezGracePeriod`: the grace period applies only to `/livez`, and only to post-start hooks.
     #[tokio::test]
     async fn livez_waits_for_what_begins() {
         let health = Health::new(CancellationToken::new());

@@ -11,17 +11,17 @@ use super::Engine;
 use crate::contract::{Context, Request, RequestInfo};
 use crate::flowcontrol::{Flow, FlowControl, Seats, Watching};
 
-/// What those are told who are turned away before anybody looks at what they want. The REST door says it in plain text.
+/// The message for requests that are rejected before they are processed. The REST endpoint sends it as plain text.
 pub(crate) const TOO_MANY: &str = "Too many requests, please try again later.";
-/// A request waits for its turn for a part of the time that it has in all, and never longer than the most.
+/// A request queues for a fraction of its timeout, up to a fixed maximum.
 const QUEUE_TIMEOUT_DIVISOR: u32 = 4;
 const MAX_QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How it is limited.
+/// How concurrent requests are limited.
 pub(crate) enum Limits {
     /// By priority and fairness.
     Fair(FlowControl),
-    /// By two numbers.
+    /// By two fixed limits.
     Plain(Pools),
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Pools {
     writing: Option<Arc<Semaphore>>,
 }
 
-/// A request's place among those that are served; free again when it is dropped.
+/// A request's concurrency slot, released on drop.
 pub(crate) struct Permit {
     _seats: Option<Seats>,
     _permit: Option<OwnedSemaphorePermit>,
@@ -40,7 +40,7 @@ pub(crate) struct Permit {
 // === impl Limits ===
 
 impl Limits {
-    /// A place for the request, maybe after a wait, or 429.
+    /// Acquires a slot for the request, possibly after queueing, or returns 429.
     pub(crate) async fn admit(&self, context: &Context, flow: Option<&Flow>) -> Result<Permit, Status> {
         match (self, flow) {
             (Self::Fair(_), Some(flow)) => match flow.sit(&context.user, &context.info).await {
@@ -52,7 +52,7 @@ impl Limits {
         }
     }
 
-    /// Counts a watch: what it watches costs more to write.
+    /// Counts a watch, which raises the cost of writes to the watched objects.
     pub(super) fn count(&self, request: &Request) -> Option<Watching> {
         match self {
             Self::Fair(control) => control.watching(request),
@@ -64,13 +64,13 @@ impl Limits {
 // === impl Pools ===
 
 impl Pools {
-    /// Pools of these sizes; 0 is no limit.
+    /// Creates pools of these sizes; 0 is unlimited.
     pub(crate) fn new(reading: usize, writing: usize) -> Self {
         let pool = |size: usize| (size > 0).then(|| Arc::new(Semaphore::new(size)));
         Self { reading: pool(reading), writing: pool(writing) }
     }
 
-    /// Long requests need no place, and the cluster's masters get through without one.
+    /// Long-running requests need no slot, and `system:masters` may proceed without one.
     fn admit(&self, context: &Context) -> Result<Option<OwnedSemaphorePermit>, Status> {
         let pool = if context.info.writes() { &self.writing } else { &self.reading };
         let Some(pool) = pool else { return Ok(None) };
@@ -86,7 +86,8 @@ impl Pools {
 }
 
 impl Engine {
-    /// Whose part of the server a request uses, if that matters. Of long requests only watches count, and only until they stand.
+    /// Classifies a request into a flow, if that applies. Among long-running requests only watches count, and only
+    /// until they are established.
     pub(super) fn flow(&self, request: &Request, context: &Context, arrived: Instant) -> Option<Flow> {
         let Limits::Fair(control) = &self.limits else { return None };
         let watch = request.info.verb == "watch";
@@ -99,7 +100,7 @@ impl Engine {
     }
 }
 
-/// Requests that last as long as the client likes.
+/// Whether a request is long-running: it lasts as long as the client wants.
 pub(crate) fn is_long(info: &RequestInfo) -> bool {
     let stream = matches!(info.subresource.as_str(), "log" | "exec" | "attach" | "portforward" | "proxy");
     info.verb == "watch" || (info.is_resource && stream)
@@ -128,7 +129,7 @@ mod tests {
         let refusal = pools.admit(&reads).unwrap_err();
         assert_eq!((refusal.code(), refusal.message.as_str()), (429, TOO_MANY));
         assert_eq!(refusal.details.unwrap().retry_after_seconds, 1);
-        // Neither a path beside the API's objects nor a probe has a place of its own.
+        // Non-resource paths and probes have no reserved slot.
         assert!(pools.admit(&context("GET", "/version", &[])).is_err());
         for other in [
             context("GET", "/api/v1/pods", &["system:masters"]),

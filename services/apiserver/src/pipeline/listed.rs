@@ -19,7 +19,7 @@ impl ListAnswer {
         })
     }
 
-    /// One of its items. It carries no kind of its own, unless a CustomResourceDefinition made the kind.
+    /// Returns one list item. It has no kind of its own, unless it is a custom resource.
     fn item(&self, stored: &std::sync::Arc<Stored>) -> Value {
         let mut item = answer(&self.kind, stored.clone()).value();
         if let Some(map) = item.as_object_mut().filter(|_| self.kind.custom.is_none()) {
@@ -29,7 +29,7 @@ impl ListAnswer {
         item
     }
 
-    /// What stands in the list's `metadata`.
+    /// The list's `metadata`.
     pub(crate) fn metadata(&self) -> Map<String, Value> {
         let mut metadata = Map::new();
         metadata.insert("resourceVersion".to_owned(), Value::String(self.revision.to_string()));
@@ -45,7 +45,7 @@ impl ListAnswer {
         metadata
     }
 
-    /// The same where whole objects are listed: those of custom resources always say where the rest begins.
+    /// The `metadata` of a list of full objects. Custom resource lists always include `continue`.
     pub(crate) fn whole_metadata(&self) -> Map<String, Value> {
         let mut metadata = self.metadata();
         if self.kind.custom.is_some() {

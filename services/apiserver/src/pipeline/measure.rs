@@ -11,7 +11,7 @@ use super::apply;
 use crate::contract::{Request, RequestInfo};
 use crate::input::options::media_type;
 
-/// Counts an answer with this code.
+/// Records a response with this code.
 pub(super) fn count(kinds: &Registry, request: &Request, code: u16, took: Duration) {
     let info = &request.info;
     let kind = kinds.by_resource(&info.group, &info.version, &info.resource);

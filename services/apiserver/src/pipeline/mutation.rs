@@ -13,14 +13,14 @@ use super::ObjectBody;
 use crate::contract::{Context, Stored};
 use crate::conversion;
 
-/// Whether admission is asked: it is not for the API server's own writes.
+/// Whether admission runs. It does not for the API server's own writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Admit {
     Yes,
     No,
 }
 
-/// Runs a kind's hook with the request as hooks see it.
+/// Runs a kind's hook with the request context that hooks receive.
 pub(crate) fn with_kind_context<T>(context: &Context, hook: impl FnOnce(&trireme_kinds::Context<'_>) -> T) -> T {
     let requester = (!context.internal).then(|| trireme_kinds::Requester {
         name: context.user.name.clone(),
@@ -32,16 +32,16 @@ pub(crate) fn with_kind_context<T>(context: &Context, hook: impl FnOnce(&trireme
     hook(&trireme_kinds::Context { now, requester: requester.as_ref(), interrupt: Some(&interrupt) })
 }
 
-/// What the kind's rules are to see of an object that is written.
+/// Returns the form of a written object that the kind's rules validate.
 pub(crate) fn judged<'a>(context: &Context, subresource: &str, admit: Admit, object: &'a Value) -> Cow<'a, Value> {
-    // The API server's own writes are not of the request's object, and a status goes with the object that there is.
+    // The API server's own writes are not the request's object, and a status update applies to the existing object.
     if admit == Admit::No || subresource == "status" { Cow::Borrowed(object) } else { context.as_sent(object) }
 }
 
-/// Each owner is named once; who names one twice is warned. `admitted`: plugins have been asked already.
+/// Removes duplicate owner references, with a warning. `admitted` is whether admission has already run.
 pub(crate) fn dedup_owners(context: &Context, object: &mut Value, admitted: bool) {
     let owners = object.pointer_mut("/metadata/ownerReferences").and_then(Value::as_array_mut);
-    // One is never there twice, and nearly no object has more.
+    // A single owner cannot be a duplicate, and few objects have more.
     let Some(owners) = owners.filter(|owners| owners.len() > 1) else { return };
     let (mut seen, mut twice) = (HashSet::with_capacity(owners.len()), Vec::new());
     owners.retain(|owner| {
@@ -62,7 +62,7 @@ pub(crate) fn dedup_owners(context: &Context, object: &mut Value, admitted: bool
     ));
 }
 
-/// The object's namespace has to be the request's.
+/// Checks that the object's namespace matches the request's.
 pub(crate) fn match_namespace(object: &mut Value, namespace: &str) -> Result<(), Status> {
     let own = meta::namespace(object);
     if own == namespace {
@@ -81,7 +81,7 @@ pub(crate) fn match_namespace(object: &mut Value, namespace: &str) -> Result<(),
     Ok(())
 }
 
-/// A stored object in the version that is asked for, where that needs no webhook.
+/// Converts a stored object to the requested version, where that needs no webhook.
 pub(crate) fn from_stored(kind: &Kind, api_version: &str, value: Value) -> Value {
     if kind.api_version() == api_version {
         return value;
@@ -89,12 +89,13 @@ pub(crate) fn from_stored(kind: &Kind, api_version: &str, value: Value) -> Value
     conversion::downgraded(kind, value)
 }
 
-/// The object before a write in the version that is stored. Mostly that is the one that was asked for, parsed already.
+/// Returns the old object of a write in the storage version. Usually that is the requested version, which is already
+/// parsed.
 pub(crate) fn as_stored<'a>(kind: &Kind, stored_kind: &Kind, stored: &Stored, old: &'a Value) -> Cow<'a, Value> {
     if kind.api_version() == stored_kind.api_version() { Cow::Borrowed(old) } else { Cow::Owned(stored.value()) }
 }
 
-/// A written object in the version that was asked for.
+/// Returns a written object in the requested version.
 pub(crate) fn answer(kind: &Kind, stored: Arc<Stored>) -> ObjectBody {
     if kind.api_version() == stored.type_meta.api_version {
         ObjectBody::Stored(stored)

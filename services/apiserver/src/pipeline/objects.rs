@@ -18,7 +18,7 @@ use crate::contract::{Context, Objects, Reader, Stored};
 use crate::input::delete_options::DeleteOptions;
 use crate::input::options::{ListOptions, WriteOptions};
 
-/// A change that a closure makes.
+/// A change computed by a closure.
 struct With<'c, 'k> {
     change: &'c mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
     kind: &'k Kind,
@@ -34,7 +34,7 @@ impl Change for With<'_, '_> {
     }
 }
 
-/// What the API server does in its own name, it owns.
+/// The API server owns the fields that it writes in its own name.
 fn own_options(in_own_name: bool) -> WriteOptions {
     let field_manager = if in_own_name { "kube-apiserver".to_owned() } else { String::new() };
     WriteOptions { field_manager, ..WriteOptions::default() }

@@ -14,16 +14,16 @@ use crate::contract::{Context, Request};
 use crate::conversion::is_by_webhook;
 use crate::input::options::WriteOptions;
 
-/// A manager's name may be that long.
+/// The maximum length of a field manager's name.
 const MAX_NAME: usize = 128;
-/// Who does not name itself.
+/// The manager name of a client that provides none.
 const UNKNOWN: &str = "unknown";
 
-/// Keeps book of who owns what, for one write.
+/// Tracks field ownership for one write.
 pub(super) struct FieldManager<'a> {
     pub(super) engine: &'a Engine,
     pub(super) context: &'a Context,
-    /// Of what the request brings.
+    /// The kind of the request's object.
     pub(super) kind: &'a Kind,
     pub(super) subresource: &'a str,
     pub(super) options: &'a WriteOptions,
@@ -32,7 +32,8 @@ pub(super) struct FieldManager<'a> {
 // === impl FieldManager ===
 
 impl FieldManager<'_> {
-    /// Notes in `new` who owns what of it, unless it says so. `old` is the object before; None where it is created.
+    /// Records field ownership in `new`, unless it is already recorded. `old` is the previous object, or `None` for a
+    /// create.
     pub(super) async fn track(&self, old: Option<&Value>, new: &mut Value) {
         if self.options.owned {
             return;
@@ -45,7 +46,7 @@ impl FieldManager<'_> {
         }
     }
 
-    /// What `live` becomes when `wanted` is applied to it.
+    /// Returns the result of applying `wanted` to `live`.
     pub(super) async fn apply(&self, live: &Value, wanted: &Value) -> Result<Value, Status> {
         let (version, name) = (version(self.kind, self.subresource), self.name());
         let applied = self.author(&version, &name).apply(self, live, wanted, self.options.force).await;
@@ -72,7 +73,7 @@ impl FieldManager<'_> {
     async fn converted(&self, object: Value, from: &str, to: &str) -> Result<Value, Status> {
         let from = self.engine.kind_in(self.kind, from).ok_or_else(Status::unknown_resource)?;
         let to = self.engine.kind_in(self.kind, to).ok_or_else(Status::unknown_resource)?;
-        // Conversions take decoded objects, and what is merged or pruned is none yet.
+        // Conversion needs a decoded object, and a merged or pruned one is not decoded yet.
         let (object, _) = from.restore(object, Strictness::Ignore)?;
         self.engine.parts()?.converter.convert(&from, &to, object).await
     }
@@ -124,7 +125,7 @@ fn version(kind: &Kind, subresource: &str) -> Version {
     }
 }
 
-/// Notes who owns what of an object that is answered and never stored.
+/// Records field ownership in an object that is returned but never stored.
 pub(crate) async fn track_answered(
     context: &Context,
     kind: &Kind,
@@ -138,7 +139,7 @@ pub(crate) async fn track_answered(
     Ok(())
 }
 
-/// The name a client gave, else the first part of what it calls itself.
+/// The manager name that the client specified, or else the first part of its user agent.
 fn manager(given: &str, user_agent: &str) -> String {
     if !given.is_empty() {
         return given.to_owned();
@@ -148,7 +149,7 @@ fn manager(given: &str, user_agent: &str) -> String {
     if name.is_empty() { UNKNOWN.to_owned() } else { name }
 }
 
-/// What a write does not change, whatever it says: the status of the object, or all but the status.
+/// The fields that a write cannot change: the object's status, or everything but the status.
 fn ignored(kind: &Kind, subresource: &str) -> Set {
     Set::of(kind.reset_fields(subresource))
 }
@@ -167,7 +168,7 @@ mod tests {
         futures::executor::block_on(author.update(&OneVersion, old, new));
     }
 
-    /// As in the example of the documentation of field management.
+    /// Follows the example in the field management documentation.
     #[test]
     fn who_changes_a_field_takes_it_over_and_a_status_belongs_to_its_subresource() {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
@@ -194,7 +195,7 @@ mod tests {
         assert_eq!(new["metadata"]["managedFields"][1]["subresource"], "status");
     }
 
-    /// Upstream's rule: who takes fields gets a new time, and what it owned already stays.
+    /// Upstream's rule: a manager that takes fields gets a new timestamp, and keeps the fields it already owned.
     #[test]
     fn a_heartbeat_changes_the_time_of_its_manager_and_nothing_else() {
         let kind = Registry::builtin().by_resource("", "v1", "nodes").unwrap();
@@ -218,7 +219,7 @@ mod tests {
         assert_eq!(new["metadata"]["managedFields"], managers("2026-01-03T00:00:00Z"));
     }
 
-    /// Its type is owned as a whole, but not in this field.
+    /// The type is atomic, except in this field.
     #[test]
     fn a_volumes_claim_is_owned_field_by_field() {
         let kind = Registry::builtin().by_resource("", "v1", "persistentvolumes").unwrap();
@@ -228,7 +229,7 @@ mod tests {
         assert_eq!(*fields, json!({"f:spec": {"f:claimRef": {".": {}, "f:name": {}}}}));
     }
 
-    /// As it is recorded of Kubernetes.
+    /// Matches behavior recorded from Kubernetes.
     #[test]
     fn an_account_with_a_nameless_secret_has_no_managers() {
         let kind = Registry::builtin().by_resource("", "v1", "serviceaccounts").unwrap();

@@ -20,10 +20,10 @@ use crate::input::text::{self, Text};
 use crate::input::{decode, extent};
 
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
-/// What the bodies of patches come as.
+/// The accepted content types of patches.
 const ACCEPTED: [&str; 4] = ["application/json-patch+json", "application/merge-patch+json", STRATEGIC, apply::FORM];
 
-/// What complaints about the operations of a JSON patch begin with.
+/// The prefix of errors about a JSON patch's operations.
 const OPERATIONS: &str = "json patch ";
 
 enum Form {
@@ -38,11 +38,11 @@ pub(crate) struct Patch<'a> {
     kind: &'a Kind,
     form: Form,
     body: Value,
-    /// The body as it came: what is shown of the patched object follows its order.
+    /// The original body. The patched object in error messages follows its field order.
     text: Bytes,
-    /// Whether the body nests deeper than it was kept.
+    /// Whether the body is nested more deeply than was retained in parsing.
     too_deep: bool,
-    /// What strict decoding minds about the patch itself.
+    /// The strict decoding errors of the patch itself.
     odd: Vec<String>,
     pub(crate) options: WriteOptions,
 }
@@ -97,7 +97,7 @@ impl<'a> Patch<'a> {
         let mut patched = self.patched(old)?;
         extent::check(&patched, Some(old))?;
         if matches!(self.form, Form::Strategic) {
-            // Such a patch is made on the object's fields, of which its kind is none.
+            // Such a patch applies to the object's fields, which do not include its kind.
             trireme_machinery::meta::set_gvk(&mut patched, &self.kind.gvk());
         }
         if let (Some(kind), Some(api_version)) = (patched["kind"].as_str(), patched["apiVersion"].as_str())
@@ -136,12 +136,13 @@ impl<'a> Patch<'a> {
         Ok(value)
     }
 
-    /// The patched object once more, for a refusal: so that no copy is kept of the many that are not refused.
+    /// Recomputes the patched object for an error message, so that successful patches need not keep a copy.
     fn again(&self, old: &Value) -> Value {
         self.patched(old).unwrap_or_default()
     }
 
-    /// The refusal of what a patch makes of `old`. `patched` is told where its text can't be.
+    /// The error for an invalid result of patching `old`. The message shows `patched` if upstream's text cannot be
+    /// reproduced.
     fn refused(&self, old: &Value, why: &str, patched: impl FnOnce() -> Value) -> Status {
         let shown = match self.form {
             Form::Strategic => go::sprint(&self.body),
@@ -151,20 +152,20 @@ impl<'a> Patch<'a> {
         Status::invalid(&GroupVersionKind::default(), "", vec![error])
     }
 
-    /// The patched object as upstream would have written it.
+    /// The patched object as upstream would serialize it.
     fn shown(&self, old: &Value) -> Option<Text> {
         let patch = Text::read(&self.text)?;
         let old = Text::of(old, &self.kind.schema, Some(self.kind.ty));
         if matches!(self.form, Form::Merge) { Some(old.merged(patch)) } else { old.patched(&patch) }
     }
 
-    /// Unknown fields in the order in which upstream tells them.
+    /// Sorts unknown fields into the order in which upstream reports them.
     fn in_order(&self, old: &Value, mut unknown: Vec<String>) -> Vec<String> {
         if unknown.len() < 2 {
             return unknown;
         }
         match self.form {
-            // It is patched as a map, whose fields are told sorted.
+            // The object is patched as a map, whose fields are reported in sorted order.
             Form::Strategic => {
                 unknown.sort();
                 unknown
@@ -186,7 +187,7 @@ pub(super) fn check_form(kind: &Kind, request: &Request) -> Result<(), Status> {
     Err(Status::unsupported_media_type(accepted))
 }
 
-/// 415, as upstream's router says it, which knows the forms of patches before anybody reads one.
+/// 415, worded as by upstream's router, which checks the patch type before the body is read.
 fn unknown_form() -> Status {
     Status::failure(415, Reason::UnsupportedMediaType, "415: Unsupported Media Type").with_details(Details::default())
 }

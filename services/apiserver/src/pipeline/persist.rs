@@ -24,34 +24,34 @@ use crate::storage::{Outcome, Transaction, causes, codec};
 
 /// A write of one object.
 pub(crate) struct Write<'a> {
-    /// The kind in the version that is stored.
+    /// The kind in its storage version.
     pub(crate) kind: &'a Arc<Kind>,
     /// The object's key.
     pub(crate) key: &'a str,
     /// The version it was computed from, parsed; None for a create.
     pub(crate) old: Option<(&'a Stored, &'a Value)>,
-    /// The object to be, in the version that is stored; None deletes.
+    /// The new object in the storage version; `None` deletes it.
     pub(crate) new: Option<&'a Value>,
-    /// What goes along.
+    /// The writes that accompany it.
     pub(crate) companions: &'a [Companion],
 }
 
-/// What became of it.
+/// The outcome of a write.
 pub(crate) enum Committed {
-    /// It is written. Of a delete, the last version at the deletion's revision.
+    /// The write succeeded. For a delete, this is the last version with the deletion's revision.
     Done(Arc<Stored>),
-    /// The object is not what it was: this is it now.
+    /// The object has changed; this is its current version.
     Moved(Option<Arc<Stored>>),
-    /// A companion's place is taken.
+    /// A companion's key already exists.
     CompanionTaken(String),
 }
 
-/// A write in the form in which it goes to the store.
+/// A write, encoded for the store.
 struct Form {
     codec: codec::Codec,
     /// The new object as JSON; None deletes.
     json: Option<Bytes>,
-    /// The same as the cache will have it, but for its revision and its cause, if that is known before.
+    /// The object as the cache will hold it, without its revision and cause, if that is known in advance.
     pending_writes: Option<Arc<Stored>>,
     cause: Option<Cause>,
 }
@@ -59,7 +59,7 @@ struct Form {
 // === impl Engine ===
 
 impl Engine {
-    /// Carries a write out.
+    /// Commits a write.
     pub(crate) async fn commit(&self, context: &Context, write: Write<'_>) -> Result<Committed, Status> {
         let form = self.form(context, &write)?;
         let seal = |json: &Bytes| self.sealing.seal(&write.kind.group_resource(), write.key, json.clone());
@@ -88,14 +88,14 @@ impl Engine {
         let wording = revision_data::kept(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
         let wording = wording.as_deref().map(|text| (revision_data::DATA, text));
         let (json, pending_writes) = write.new.map(|new| codec.write(write.key, new, wording)).unzip();
-        // Managed fields, defaults and webhooks may have made it deeper than it came.
+        // Managed fields, defaults and webhooks may have increased the nesting depth.
         if json.as_ref().is_some_and(|json| !deep::can_be_kept(json)) {
             return Err(decode::too_deep());
         }
         Ok(Form { codec, json, pending_writes: pending_writes.flatten().map(Arc::new), cause })
     }
 
-    /// What has to happen at once: the change to this value, what goes along, and the claim that it is made under.
+    /// Builds the transaction: the change to this value, its companions, and the shard lease that fences it.
     async fn transaction(
         &self,
         context: &Context,
@@ -128,11 +128,12 @@ impl Engine {
         revision: i64,
     ) -> Result<Arc<Stored>, Status> {
         context.wrote(revision);
-        // A worker hears of it by its watch, and has other keys waiting.
+        // A worker sees the write through its watch, and has other keys queued.
         if context.fence.is_none() {
             self.settle(revision, context).await;
         }
-        // The cache has it by now, unless it is late, somebody has changed it since, or the store keeps no causes.
+        // The cache has it by now, unless the cache lags, the object has changed since, or the store does not keep
+        // causes.
         let cached = self.cache.get(&write.kind.storage, write.key);
         let same = |stored: &Arc<Stored>| stored.revision == revision && stored.cause.is_some() == form.cause.is_some();
         if let Some(stored) = cached.filter(same) {
@@ -148,7 +149,8 @@ impl Engine {
         Ok(Arc::new(stored))
     }
 
-    /// The object was not what it was expected to be. Of a create whose answer was lost it may still be our own.
+    /// Handles an object that did not match the expected version. After a create whose response was lost, it may be
+    /// this request's own object.
     async fn moved(
         &self,
         context: &Context,
@@ -200,7 +202,7 @@ impl Engine {
         }
     }
 
-    /// Events expire; a lease of the store sees to it. An update starts the time anew, as upstream's does.
+    /// Returns the store lease that expires an Event. An update restarts the TTL, as it does upstream.
     async fn lease(&self, context: &Context, kind: &Kind) -> Result<i64, Status> {
         if kind.storage != "events" {
             return Ok(0);
@@ -208,12 +210,12 @@ impl Engine {
         Ok(self.event_leases.take(&self.client, context.deadline).await?)
     }
 
-    /// A value as the store answered it.
+    /// Decodes a value returned by the store.
     pub(crate) async fn decode_stored(&self, kind: &Kind, kv: &KeyValue) -> Result<Stored, Status> {
         Ok(self.decode_with(&self.codec(kind)?, kv).await?)
     }
 
-    /// The same, where it matters that an error is the value's.
+    /// Decodes a value, for callers that must distinguish errors in the value itself.
     pub(super) async fn decode_with(&self, codec: &codec::Codec, kv: &KeyValue) -> Result<Stored, Error> {
         let key = String::from_utf8_lossy(&kv.key);
         self.sealing.learn(std::iter::once(&kv.value)).await;
@@ -223,7 +225,7 @@ impl Engine {
     }
 }
 
-/// Fills in what the API server gives a new object: uid and time of creation.
+/// Sets the fields that the API server assigns to a new object: the uid and creation timestamp.
 pub(crate) fn fill_system_fields(object: &mut Value, context: &Context) {
     if meta::uid(object).is_empty() {
         meta::set_uid(object, &Uuid::new_v4().to_string());
@@ -233,7 +235,8 @@ pub(crate) fn fill_system_fields(object: &mut Value, context: &Context) {
     }
 }
 
-/// What a create made whose answer was lost, and which others have changed since: the uid is ours alone.
+/// Returns the object of a create whose response was lost and which others have changed since. The uid identifies it as
+/// this request's.
 fn own_creation<'a>(write: &Write<'a>, current: Option<&Stored>) -> Option<&'a Value> {
     let new = write.new.filter(|_| write.old.is_none())?;
     let uid = meta::uid(new);
@@ -260,7 +263,7 @@ mod tests {
         assert_eq!(own_creation(&write, Some(&bound)), Some(&new));
         assert_eq!(own_creation(&write, Some(&other)), None);
         assert_eq!(own_creation(&write, None), None);
-        // An update's comparison failed because somebody came between.
+        // An update's comparison failed because of a concurrent write.
         let old = pod("u1", "");
         let update = Write { old: Some((&bound, &old)), ..write };
         assert_eq!(own_creation(&update, Some(&bound)), None);

@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::input::options::{ListOptions, Match};
 use crate::storage::client::{self, Page};
 
-/// base64 as Go reads and writes it: bits that are left over are no error.
+/// Go-compatible base64: trailing bits are not an error.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::URL_SAFE,
     GeneralPurposeConfig::new()
@@ -38,17 +38,17 @@ const REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Objects of a kind at a revision.
 #[derive(Debug)]
 pub(crate) struct ListAnswer {
-    /// The kind in the version that was asked for.
+    /// The kind in the requested version.
     pub(crate) kind: Arc<Kind>,
     /// The objects, ordered by key.
     pub(crate) items: Vec<Arc<Stored>>,
     /// The revision of the list.
     pub(crate) revision: i64,
-    /// Where the rest begins.
+    /// The token for the next page.
     pub(crate) continue_token: String,
-    /// How many are left behind it, where that is known.
+    /// The number of remaining items, if known.
     pub(crate) remaining: Option<i64>,
-    /// Of which shards they are, if it was asked for some.
+    /// The shard selector, if the request had one.
     pub(crate) shards: Option<shard::Selector>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct ListAnswer {
 pub(crate) enum Fresh {
     /// Linearizable.
     Newest,
-    /// As it is.
+    /// Any revision.
     Any,
     /// At least this revision.
     AtLeast(i64),
@@ -72,7 +72,7 @@ enum Source {
 // === impl Engine ===
 
 impl Engine {
-    /// One object; `revision` as in GetOptions.
+    /// Gets one object; `revision` is as in GetOptions.
     pub(crate) async fn get_object(
         &self,
         context: &Context,
@@ -83,13 +83,13 @@ impl Engine {
         let key = self.key(kind, &target.namespace, &target.name);
         let found = match self.fresh(context, Fresh::of(revision)).await? {
             Source::Cache if !self.cache.is_unreadable(&kind.storage, &key) => self.cache.get(&kind.storage, &key),
-            // The store's own answer says what is wrong with it.
+            // For an unreadable object, reading from the store yields the error.
             Source::Cache | Source::Store => self.read_key(kind, &key, context.deadline).await?.map(Arc::new),
         };
         found.ok_or_else(|| target.not_found())
     }
 
-    /// One key of the store, linearizable.
+    /// Reads one key from the store, linearizably.
     pub(crate) async fn read_key(&self, kind: &Kind, key: &str, deadline: Instant) -> Result<Option<Stored>, Status> {
         let (kv, _) = self.client.get(key, deadline).await?;
         match kv {
@@ -98,7 +98,7 @@ impl Engine {
         }
     }
 
-    /// Waits until the cache is as fresh as asked for. A linearizable read that the cache is late for goes to the store.
+    /// Waits until the cache is as fresh as requested. A linearizable read falls back to the store if the cache lags.
     async fn fresh(&self, context: &Context, fresh: Fresh) -> Result<Source, Status> {
         match fresh {
             Fresh::Any => {
@@ -122,7 +122,7 @@ impl Engine {
         }
     }
 
-    /// Waits until the cache has all that is in the store now. False: it is late.
+    /// Waits until the cache has everything currently in the store. Returns false if it lags.
     pub(crate) async fn is_caught_up(&self, context: &Context) -> Result<bool, Status> {
         Ok(matches!(self.fresh(context, Fresh::Newest).await?, Source::Cache))
     }
@@ -142,7 +142,7 @@ impl Engine {
         Status::too_large_resource_version(number(asked), number(self.cache.head().revision), 1)
     }
 
-    /// What a list or watch selects.
+    /// Builds the selection of a list or watch.
     pub(crate) fn selection(&self, target: &Target, options: &ListOptions) -> Result<Selection, Status> {
         let kind = &target.kind;
         let bad = |error: trireme_machinery::Error| Status::bad_request(error.to_string());
@@ -181,7 +181,7 @@ impl Engine {
         })
     }
 
-    /// A list.
+    /// Lists objects.
     pub(crate) async fn list_objects(
         &self,
         context: &Context,
@@ -213,7 +213,7 @@ impl Engine {
             }
             let limit = options.limit;
             return match token.revision {
-                // The rest, as it is now: the answer to a token that was too old.
+                // Continue from the current state. This token is issued in response to an expired one.
                 -1 => self.list_at(context, target, selection, 0, &token.start, limit).await,
                 revision => match self.list_at(context, target, selection, revision, &token.start, limit).await {
                     Err(status) if status.is_gone() => Err(Token::expired(&token.start)),
@@ -223,7 +223,7 @@ impl Engine {
         }
         let exact = match (options.matching, options.revision) {
             (Some(Match::Exact), Some(revision)) => Some(revision),
-            // A limit without a match is an old form of the same.
+            // A limit without `resourceVersionMatch` is the legacy form of an exact match.
             (None, Some(revision)) if revision > 0 && options.limit > 0 => Some(revision),
             _ => None,
         };
@@ -245,7 +245,8 @@ impl Engine {
         Ok(page_of(&target.kind, &snapshot, selection, limit, revision))
     }
 
-    /// A list from the store at a revision (0: the newest), from behind `start` (relative to the selection's prefix).
+    /// Lists from the store at a revision (0 for the latest), starting after `start` (relative to the selection's
+    /// prefix).
     async fn list_at(
         &self,
         context: &Context,
@@ -257,7 +258,7 @@ impl Engine {
     ) -> Result<ListAnswer, Status> {
         const STEP: usize = 500;
         let prefix = &selection.prefix;
-        // A token's start ends in a zero byte: the first key behind the one it names.
+        // A token's start ends in a zero byte, which makes it the first key after the one it names.
         let mut after = match start.strip_suffix('\0') {
             Some(name) => format!("{prefix}{name}"),
             None => String::new(),
@@ -307,7 +308,7 @@ impl Engine {
 // === impl Fresh ===
 
 impl Fresh {
-    /// What a resourceVersion asks for.
+    /// The freshness that a resourceVersion requests.
     pub(crate) fn of(revision: Option<u64>) -> Self {
         match revision {
             None => Self::Newest,
@@ -320,14 +321,14 @@ impl Fresh {
 // === impl ListAnswer ===
 
 impl ListAnswer {
-    /// All there is of a selection.
+    /// A complete list of a selection.
     fn new(kind: &Arc<Kind>, selection: &Selection, items: Vec<Arc<Stored>>, revision: i64) -> Self {
         let shards = selection.shards.as_ref().map(|shards| shards.selector.clone());
         Self { kind: kind.clone(), items, revision, continue_token: String::new(), remaining: None, shards }
     }
 }
 
-/// A list or watch that has a name was authorized for that name, and selects no other. By upstream's `listOpts`.
+/// A list or watch with a name was authorized for that name, and must select no other. Follows upstream's `listOpts`.
 fn hold_to_name(selector: fields::Selector, name: &str) -> Result<fields::Selector, Status> {
     if name.is_empty() || selector.requires_exact("metadata.name") == Some(name) {
         Ok(selector)
@@ -354,7 +355,7 @@ fn page_of(kind: &Arc<Kind>, all: &Snapshot, selection: &Selection, limit: usize
     answer
 }
 
-/// Where a list goes on: upstream's continue token.
+/// Upstream's continue token.
 struct Token {
     revision: i64,
     /// Relative to the list's prefix.
@@ -364,7 +365,7 @@ struct Token {
 // === impl Token ===
 
 impl Token {
-    /// A token behind the last of these objects.
+    /// Returns a token that continues after the last of these objects.
     fn after(items: &[Arc<Stored>], prefix: &str, revision: i64) -> String {
         let last = items.last().map_or("", |object| object.key.strip_prefix(prefix).unwrap_or(&object.key));
         Self { revision, start: format!("{last}\0") }.write()
@@ -406,7 +407,7 @@ impl Token {
                 "continue key is not valid: encoded start key empty (version meta.k8s.io/v1)".to_owned(),
             ));
         }
-        // kube-apiserver's cache writes a slash in front, its storage none.
+        // kube-apiserver's cache writes a leading slash; its storage layer does not.
         let start = start.strip_prefix('/').unwrap_or(start);
         if start.contains("/../") || start.starts_with("../") || start.starts_with('/') {
             return Err(refuse(format!("continue key is not valid: {start}")));
@@ -414,7 +415,7 @@ impl Token {
         Ok(Self { revision, start: start.to_owned() })
     }
 
-    /// 410 with a token that goes on in the state as it is.
+    /// 410, with a token that continues from the current state.
     fn expired(start: &str) -> Status {
         let mut status = Status::failure(
             410,

@@ -27,15 +27,15 @@ use crate::input::options::WriteOptions;
 
 /// The name of the subresource.
 pub(super) const SCALE: &str = "scale";
-/// Where a Scale says how many are wanted.
+/// The path of a Scale's desired replica count.
 const REPLICAS: &[&str] = &["spec", "replicas"];
-/// What a patch finds there if the object does not say, as upstream has it.
+/// The value that a patch sees if the object has no replica count, as in upstream.
 const UNSET: i64 = i32::MIN as i64;
 
-/// A change of a Scale as one of its object.
+/// Translates a change to a Scale into a change to its parent object.
 struct Rescale<'a> {
     change: &'a mut dyn Change,
-    /// The write as plugins are asked about it.
+    /// The write as admission plugins see it.
     write: Writing<'a>,
     options: &'a WriteOptions,
     paths: &'a ScalePaths,
@@ -54,7 +54,7 @@ impl Engine {
     ) -> Result<Answer, Status> {
         let write = self.updating(context, target, SCALE, options, Admit::Yes);
         let mut rescale = Rescale { change, write, options, paths: paths(&target.kind)? };
-        // Book is kept of the Scale; without a manager none is kept of the object as well.
+        // Field ownership is tracked on the Scale. An empty manager prevents tracking it again on the object.
         let options = WriteOptions { field_manager: String::new(), ..options.clone() };
         let updated = self.update_object(context, target, SCALE, &mut rescale, &options, Admit::No).await?;
         answer(&target.kind, &updated.object.value())
@@ -71,7 +71,7 @@ impl Rescale<'_> {
         paths.map(|paths| Set::of(&[&steps(&paths.spec_replicas)])).unwrap_or_default()
     }
 
-    /// How many a Scale asks for. Those of a custom resource are left to its own validation.
+    /// Returns a Scale's desired replica count. A custom resource's count is left to its own validation.
     fn replicas(&self, scale: &Value, object: &Value) -> Result<i64, Status> {
         let (target, replicas) = (self.write.target, tree::integer(scale, REPLICAS).unwrap_or(0));
         if target.kind.custom.is_some() {
@@ -114,7 +114,7 @@ impl Change for Rescale<'_> {
 
         let replicas = self.replicas(&new, &object)?;
         tree::set(&mut object, &steps(&self.paths.spec_replicas), replicas);
-        // The version that the client saw, if it says so, is the one that must still be there.
+        // If the client specifies a resourceVersion, it must still be current.
         if !meta::resource_version(&new).is_empty() {
             meta::set_resource_version(&mut object, meta::resource_version(&new));
         }
@@ -138,7 +138,7 @@ pub(super) fn kind() -> Result<&'static Arc<Kind>, Status> {
     KIND.as_ref().ok_or_else(Status::unknown_resource)
 }
 
-/// Answers the Scale of an object of the kind `parent`.
+/// Returns the Scale of an object of the kind `parent`.
 pub(super) fn answer(parent: &Kind, object: &Value) -> Result<Answer, Status> {
     let paths = paths(parent)?;
     if wanted(paths, object).is_none() {
@@ -157,7 +157,7 @@ fn steps(dotted: &str) -> Vec<&str> {
     dotted.trim_start_matches('.').split('.').collect()
 }
 
-/// How many an object wants, if it says.
+/// Returns an object's desired replica count, if it is set.
 fn wanted(paths: &ScalePaths, object: &Value) -> Option<i64> {
     tree::integer(object, &steps(&paths.spec_replicas))
 }
@@ -181,7 +181,7 @@ fn scale_of(paths: &ScalePaths, object: &Value) -> Value {
     scale
 }
 
-/// The selector as text; a plain map of labels (ReplicationController) and a string are taken too.
+/// The selector as text. A plain label map (ReplicationController) and a string are also accepted.
 fn selector_text(selector: &Value) -> String {
     match selector {
         Value::String(text) => text.clone(),

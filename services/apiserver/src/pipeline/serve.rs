@@ -24,32 +24,32 @@ use crate::contract::{Context, Request, UserInfo};
 use crate::error::overdue;
 use crate::flowcontrol::Flow;
 
-/// How much longer than the client's patience a request may take to say that it took too long.
+/// The extra time after the client's timeout in which a request may report that it timed out.
 const LAST_WORDS: Duration = Duration::from_millis(200);
 
-/// What is said of a request that a panic ended.
+/// The message for a request that panicked.
 pub(crate) const PANICKED: &str = "This request caused apiserver to panic. Look in the logs for details.";
 
-/// What a door writes.
+/// The result for the REST or gRPC endpoint to send.
 pub(crate) struct Served {
-    /// The request's surroundings: warnings, ids, trace.
+    /// The request context: warnings, ids, trace.
     pub(crate) context: Context,
-    /// The answer, or the refusal.
+    /// The response or error.
     pub(crate) outcome: Result<Answer, Status>,
 }
 
-/// A request that the door answers itself. Its answer is told with [`Engine::passed`].
+/// A request that the endpoint handles itself. Its response is reported with [`Engine::passed`].
 pub(crate) struct Admitted {
-    /// The request's surroundings.
+    /// The request context.
     pub(crate) context: Arc<Context>,
     /// Its span.
     pub(crate) span: tracing::Span,
     arrived: Instant,
-    /// Until the answer has begun.
+    /// Held until the response starts.
     _place: Permit,
 }
 
-/// A request whose work is being done. Dropped before that is over, it has no answer: its caller has left, or waits no longer.
+/// A request in progress. If it is dropped early, the client disconnected or timed out and gets no response.
 struct InFlight<'a> {
     engine: &'a Engine,
     context: &'a Context,
@@ -81,8 +81,8 @@ impl Engine {
         self.served(context, request, outcome, &span, arrived).await
     }
 
-    /// Serves a request whose body is still to come: nobody's body is read who may not do what he asks for, and it is as
-    /// late as the rest if it does not come.
+    /// Serves a request whose body has not been read yet. The body is read only after authorization, and under the
+    /// request's deadline.
     pub(crate) async fn serve_with(
         &self,
         request: &mut Request,
@@ -105,7 +105,7 @@ impl Engine {
         self.served(context, request, outcome, &span, arrived).await
     }
 
-    /// Does the work of a request within its limits; a panic in it ends no more than it.
+    /// Runs a request within its limits. A panic fails only that request.
     async fn guarded(
         &self,
         context: &Context,
@@ -119,7 +119,7 @@ impl Engine {
         AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| Err(Status::internal(PANICKED)))
     }
 
-    /// Lets a request in that the door answers itself: it is authenticated, has its place, and is authorized.
+    /// Admits a request that the endpoint handles itself: authenticates it, acquires its slot, and authorizes it.
     pub(crate) async fn admit(&self, request: &Request) -> Result<Admitted, Box<Served>> {
         let arrived = Instant::now();
         let (context, span, flow) = self.open(request, arrived).await?;
@@ -143,7 +143,8 @@ impl Engine {
         }
     }
 
-    /// The answer of an admitted request has begun: it is counted and audited. What comes back is dropped at its end.
+    /// Records metrics and the audit event once an admitted request's response starts. Drop the result when the
+    /// response ends.
     pub(crate) async fn passed(&self, admitted: &Admitted, request: &Request, code: u16) -> Option<Ending> {
         let record = {
             let answer = Ok(Answer::written_elsewhere(code));
@@ -152,7 +153,8 @@ impl Engine {
         audit::store(record).await
     }
 
-    /// Answers a request that the door can't hand on. Who asks and may not do it hears no more than that.
+    /// Rejects a request that the endpoint cannot pass to the engine. An unauthorized caller gets only the
+    /// authorization error.
     pub(crate) async fn refuse(&self, request: &Request, refusal: Status) -> Served {
         let arrived = Instant::now();
         let (context, span, flow) = match self.open(request, arrived).await {
@@ -164,7 +166,7 @@ impl Engine {
         self.served(context, request, outcome, &span, arrived).await
     }
 
-    /// What a door writes of an outcome, once that is counted and audited.
+    /// Records metrics and the audit event for an outcome, and returns the result to send.
     async fn served(
         &self,
         context: Context,
@@ -181,7 +183,8 @@ impl Engine {
         Served { context, outcome }
     }
 
-    /// Learns who asks and whose part of the server that uses, and opens the request's span. Who is refused here is counted and audited as any other.
+    /// Authenticates the request, classifies its flow, and opens its span. Rejections here are counted and audited like
+    /// any other.
     async fn open(
         &self,
         request: &Request,
@@ -206,7 +209,7 @@ impl Engine {
             context.audit = audit.terms(Some(caller).filter(|caller| caller.is_known()), &context.info);
             if !audit.received(&context, request).await {
                 metrics::counter!("apiserver_audit_requests_rejected_total").increment(1);
-                // Nothing more is recorded of it.
+                // No further audit events are recorded for it.
                 context.audit = Terms::default();
                 known = Err(Status::internal("failed to store audit event"));
             }
@@ -220,7 +223,7 @@ impl Engine {
         let flow = self.flow(request, &context, arrived);
         context.flow = flow.as_ref().map(|flow| flow.schema.ids.clone());
         let span = self.open_span(request, &context);
-        // One that waits for the object is not entered yet.
+        // A span that waits for the object is not entered yet.
         if context.trace.is_recorded() {
             let took = i64::try_from(arrived.elapsed().as_micros()).unwrap_or(i64::MAX);
             span.in_scope(|| context.step("authenticate").attribute("took_us", took));
@@ -228,7 +231,7 @@ impl Engine {
         Ok((context, span, flow))
     }
 
-    /// [`Self::identify`] by a server that knows enough to do it.
+    /// Runs [`Self::identify`], and retries a failure that occurred while the server was starting.
     async fn known(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
         let first = self.identify(context, request).await;
         match first {
@@ -237,15 +240,15 @@ impl Engine {
         }
     }
 
-    /// Learns who asks, and as whom.
+    /// Authenticates the request and resolves impersonation.
     async fn identify(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
         let parts = self.parts()?;
         let asking = parts.authenticator.authenticate(&request.credentials, &request.info.path);
-        // Others may have to be asked.
+        // Authentication may call other services.
         let known = timeout_at(context.deadline, asking).await;
         context.user = known.unwrap_or_else(|_| Err(Status::unauthorized("Unauthorized")))?;
         let (asked, headers) = (Attributes::of(&request.info), &request.credentials.headers);
-        // Most name nobody else.
+        // Most requests do not impersonate.
         if headers.is_empty() {
             return Ok(());
         }
@@ -280,7 +283,7 @@ impl Engine {
         self.work(context, request).await
     }
 
-    /// Does what is asked, and has it recorded if nobody waits for the answer: it may be done for all that.
+    /// Executes the request. It is audited even if the client disconnects, since it may still take effect.
     async fn work(&self, context: &Context, request: &Request) -> Result<Answer, Status> {
         let mut underway = InFlight { engine: self, context, request, is_over: false };
         let outcome = self.dispatch(context, request).await;
@@ -288,7 +291,7 @@ impl Engine {
         outcome
     }
 
-    /// From now on the request is recorded even if it ends without an answer.
+    /// From here on, the request is audited even if it ends without a response.
     fn may_end(&self, context: &Context, request: &Request) {
         context.ends_with(self.audit.as_ref().and_then(|audit| audit.abandoned(context, request)));
     }
@@ -316,29 +319,30 @@ impl Engine {
         }
         match refusal {
             Some(refusal) => Err(refusal),
-            // Webhooks that may fail do so at the deadline, which the client chooses: nothing goes on without them then.
+            // Fail-open webhooks time out at the deadline, which the client chooses. Stop here, so that it cannot
+            // bypass them.
             None if context.remaining().is_zero() => Err(overdue()),
             None if request.info.is_resource => self.filled(context.deadline).await,
             None => Ok(()),
         }
     }
 
-    /// Until when the client waits for its answer.
+    /// Returns the request's deadline.
     fn deadline(&self, request: &Request, arrived: Instant) -> Result<Instant, Status> {
         let most = self.request_timeout;
-        // Those that last have times of their own, and what a proxy is asked is another's to read.
+        // Long-running requests have their own timeouts, and a proxied request's parameters belong to its backend.
         if is_long(&request.info) {
             return Ok(arrived + most);
         }
         let Some(text) = request.param("timeout").filter(|text| !text.is_empty()) else { return Ok(arrived + most) };
         let asked = duration::parse(text)
             .map_err(|why| Status::bad_request(format!("invalid timeout specified in the request URL - {why}")))?;
-        // None, and less than none, are no wish.
+        // A zero or negative timeout counts as unset.
         let asked = u64::try_from(asked).ok().filter(|nanoseconds| *nanoseconds > 0).map(Duration::from_nanos);
         Ok(arrived + asked.map_or(most, |asked| asked.min(most)))
     }
 
-    /// Counts an answer. What comes back is to be recorded of it.
+    /// Records a response's metrics, and returns its audit record.
     fn close(
         &self,
         context: &Context,
@@ -355,7 +359,7 @@ impl Engine {
             if context.written() > 0 {
                 span.attribute(REVISION, context.written());
             }
-            // Who makes an object doesn't name it in the path.
+            // A create request has no name in its path.
             if let (Ok(Answer::Object(answer)), "") = (outcome, context.info.name.as_str()) {
                 span.attribute(OBJECT, answer.object.name().to_owned());
             }
@@ -371,7 +375,7 @@ impl Engine {
     }
 }
 
-/// What the request selects, where that can be done: some authorizers look at it.
+/// The request's selectors, if they can be parsed. Some authorizers use them.
 fn selectors(request: &Request) -> Selectors {
     if !matches!(request.info.verb.as_str(), "list" | "watch" | "deletecollection") {
         return Selectors::default();

@@ -15,7 +15,7 @@ use super::engine::Engine;
 /// How long a request waits, as long as upstream's admission plugins wait for their informers.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether the default roles were looked after once.
+/// Whether the default roles have been reconciled once.
 pub(super) struct Roles {
     there: watch::Sender<bool>,
 }
@@ -27,12 +27,12 @@ impl Default for Roles {
 }
 
 impl Engine {
-    /// The default roles are there: refusals are final from now on.
+    /// Marks the default roles as present. Denials are final from now on.
     pub(crate) fn roles_are_there(&self) {
         self.roles.there.send_if_modified(|there| !std::mem::replace(there, true));
     }
 
-    /// Waits until the watch cache is filled.
+    /// Waits until the watch cache has synced.
     pub(crate) async fn filled(&self, deadline: Instant) -> Result<(), Status> {
         if self.cache.head().synced || self.cache.reached(0, deadline.min(Instant::now() + TIMEOUT)).await {
             return Ok(());
@@ -40,7 +40,7 @@ impl Engine {
         Err(Status::too_many_requests("the API server's cache is not filled yet", 1))
     }
 
-    /// Whether a refusal is worth a second judgement: the server was still starting, and is not any more.
+    /// Whether a rejection should be re-evaluated, because the server was still starting and has now finished.
     pub(crate) async fn warmed(&self, refusal: &Status, deadline: Instant) -> bool {
         let mut there = self.roles.there.subscribe();
         if !matches!(refusal.code, 401 | 403) || *there.borrow_and_update() {
@@ -57,7 +57,7 @@ impl Engine {
         false
     }
 
-    /// Whether the cache has what was written before the question.
+    /// Whether the cache has everything written before this call.
     async fn caught_up(&self, deadline: Instant) -> bool {
         match self.reads.get(deadline).await {
             Ok(revision) => self.cache.reached(revision, deadline.min(Instant::now() + TIMEOUT)).await,

@@ -19,14 +19,14 @@ use crate::contract::trace::Origin;
 use crate::contract::user::MONITORING;
 use crate::contract::{Context, Request, Stored};
 
-/// Of the reads that belong to nobody's trace, one in so many has one of its own.
+/// One in this many reads that belong to no trace starts its own.
 const READS: u32 = 100;
 
 impl Engine {
-    /// The span of a request, open unless it waits for the object.
+    /// Returns the request's span, which is open unless it waits for the object.
     pub(super) fn open_span(&self, request: &Request, context: &Context) -> Span {
         let carried = Hop::Apiserver.carry(request.traceparent);
-        // Most requests are done with traces here: nothing is put into words for them.
+        // Most requests return here, before any span attributes are formatted.
         if !is_traced(request) || !(is_missed(request, carried) || rand::random_ratio(1, READS)) {
             return Span::none();
         }
@@ -51,14 +51,14 @@ impl Engine {
         span
     }
 
-    /// The span of a create that waited for its object: it is opened now.
+    /// Opens the span of a create that waited for its object.
     pub(super) fn waited_span(&self, context: &Context, object: &Value) -> Span {
         let Some(span) = context.trace.waited() else { return Span::none() };
         join(context, &span, self.inferred(context, None, object));
         span
     }
 
-    /// The object that a request names, as the cache has it.
+    /// Returns the cached object that a request names.
     fn named(&self, request: &Request) -> Option<std::sync::Arc<Stored>> {
         let target = self.target(&request.info).ok().filter(|target| !target.name.is_empty())?;
         self.cache.get(&target.kind.storage, &self.key(&target.kind, &target.namespace, &target.name))
@@ -83,7 +83,7 @@ impl Engine {
     }
 }
 
-/// Opens a span as a child of the intent that was inferred, else as a root.
+/// Opens a span as a child of the inferred intent, or else as a root.
 fn join(context: &Context, span: &Span, inferred: Option<Cause>) {
     let origin = match inferred.and_then(|cause| Some((cause.intent?, cause.intent_time))) {
         Some((intent, time)) => {
@@ -96,7 +96,7 @@ fn join(context: &Context, span: &Span, inferred: Option<Cause>) {
     context.trace.settle(span, origin);
 }
 
-/// The request in the words of OpenTelemetry's conventions.
+/// Describes the request using OpenTelemetry's semantic conventions.
 fn describe(request: &Request, context: &Context) -> trireme_telemetry::Builder {
     let info = &request.info;
     let (method, route) = (method(&info.verb), info.route());
@@ -122,27 +122,26 @@ fn describe(request: &Request, context: &Context) -> trireme_telemetry::Builder 
     given.fold(span, |span, (key, value)| span.attribute(key, value.clone()))
 }
 
-/// Requests for resources are traced, but for heartbeats.
+/// Resource requests are traced, except for heartbeats.
 fn is_traced(request: &Request) -> bool {
     request.info.is_resource && !(request.info.group == "coordination.k8s.io" && request.info.resource == "leases")
 }
 
-/// Whether somebody would miss the request's span: it does something, or belongs to a kubectl command or to a trace that is
-/// recorded.
+/// Whether the request always needs a span: it has effects, or belongs to a kubectl command or a recorded trace.
 fn is_missed(request: &Request, carried: Option<TraceParent>) -> bool {
     let info = &request.info;
-    // Who speaks WebSocket begins these with a GET.
+    // WebSocket clients start these with a GET.
     let acts = info.writes() || matches!(info.subresource.as_str(), "exec" | "attach" | "portforward");
     acts || request.session.is_some() || carried.is_some_and(|caller| caller.sampled())
 }
 
-/// Whether objects may be another afterwards: who opens a stream to a Pod changes none.
+/// Whether the request may change objects. Opening a stream to a Pod does not.
 fn writes_objects(request: &Request) -> bool {
     let streams = ["exec", "attach", "portforward", "proxy"];
     request.info.writes() && !streams.contains(&request.info.subresource.as_str())
 }
 
-/// The HTTP method that stands for a verb.
+/// The HTTP method for a verb.
 fn method(verb: &str) -> &str {
     match verb {
         "get" | "list" | "watch" => "GET",

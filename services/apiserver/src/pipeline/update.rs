@@ -23,19 +23,19 @@ use crate::input::revision_data;
 
 const MODIFIED: &str = "the object has been modified; please apply your changes to the latest version and try again";
 
-/// Computes what an object is to become.
+/// Computes the new state of an object.
 #[async_trait]
 pub(crate) trait Change: Send {
-    /// The new object from the one that is (in the version that is asked for; None where there is none and the kind may
-    /// be created by an update), decoded and defaulted.
+    /// Returns the new object, decoded and defaulted. `old` is the current object in the requested version, or `None`
+    /// if there is none and the kind allows create on update.
     async fn apply(&mut self, old: Option<&Value>) -> Result<Value, Status>;
 
-    /// Has the last word on the new object, which its kind has found valid.
+    /// Makes a final check of the new object, after its kind has validated it.
     async fn allow(&mut self, _new: &Value, _old: &Value) -> Result<(), Status> {
         Ok(())
     }
 
-    /// Whether it can make an object of the kind where there is none.
+    /// Whether it can create an object of the kind if none exists.
     fn creates(&self, kind: &Kind) -> bool {
         kind.rules.create_on_update
     }
@@ -46,12 +46,12 @@ pub(crate) trait Change: Send {
     }
 }
 
-/// Reads an object out of a request.
+/// Decodes an object from a request.
 type Read<'a> = &'a (dyn Fn() -> Result<Value, Status> + Sync);
 
-/// A change that puts an object as it is.
+/// A change that replaces the object.
 pub(crate) struct Put<'a> {
-    /// Read once more where somebody came between: that is rarer than a copy for it would be.
+    /// Decodes the object again after a conflict. Conflicts are too rare to justify keeping a copy.
     read: Read<'a>,
     object: Option<Value>,
     uid: String,
@@ -80,7 +80,7 @@ impl Change for Put<'_> {
     }
 }
 
-/// What an update made.
+/// The result of an update.
 pub(crate) struct Updated {
     pub(crate) object: ObjectBody,
     pub(crate) created: bool,
@@ -153,7 +153,7 @@ impl Engine {
         let old = self.convert(&target.kind, stored).await?;
         let mut new = change.apply(Some(&old)).await?;
         check_place(&mut new, target)?;
-        // Of the API server's own writes only those are noted that it makes in its own name.
+        // The API server's own writes are tracked only if it makes them in its own name.
         if write.admit == Admit::Yes || !options.field_manager.is_empty() {
             write.field_manager(options).track(Some(&old), &mut new).await;
         }
@@ -164,7 +164,7 @@ impl Engine {
         change.allow(&new, &old).await?;
 
         if same(&new, &old) {
-            // Nothing changes; but what the cache had may be late, and then the version it has is not an answer.
+            // The update is a no-op, but the cache may be stale, and a stale version must not be returned.
             let newest = if base.fresh { base.stored.clone() } else { write.newest(key).await?.stored };
             let Some(current) = newest.as_ref().filter(|newest| newest.revision == stored.revision) else {
                 return Ok(Err(Base { stored: newest, fresh: true }));
@@ -173,7 +173,7 @@ impl Engine {
                 let object = self.answer(&target.kind, stored.clone()).await?;
                 return Ok(Ok(Updated { object, created: false }));
             }
-            // Its managers keep their times.
+            // The field managers keep their timestamps.
             new.clone_from(&old);
         }
         if options.dry_run {
@@ -182,7 +182,7 @@ impl Engine {
         self.write_update(write, key, (stored, &old), new, companions).await
     }
 
-    /// Makes what is to be updated and is not there, if the change can.
+    /// Creates the missing target of an update, if the change allows that.
     async fn update_of_nothing(
         &self,
         write: &Writing<'_>,
@@ -202,7 +202,7 @@ impl Engine {
         meta::set_resource_version(&mut object, "");
         match self.create_object(write.context, target, object, options, write.admit).await {
             Ok(object) => Ok(Ok(Updated { object, created: true })),
-            // Somebody else made it first: then it is theirs that is updated.
+            // Another client created it first, so update that object.
             Err(refusal) if refusal.reason == Reason::AlreadyExists => {
                 let newest = write.newest(key).await?;
                 if newest.stored.is_some() { Ok(Err(newest)) } else { Err(refusal) }
@@ -211,7 +211,7 @@ impl Engine {
         }
     }
 
-    /// Writes what an object became, or deletes it if nothing keeps it any more.
+    /// Writes the updated object, or deletes it if nothing blocks its deletion any more.
     async fn write_update(
         &self,
         write: &Writing<'_>,
@@ -232,7 +232,7 @@ impl Engine {
             Err(moved) => return Ok(Err(moved)),
         };
         let object = match last {
-            // The answer is the object without its finalizers, as it was last.
+            // The response is the object's last state, without its finalizers.
             Some(mut last) => {
                 meta::set_resource_version(&mut last, &stored.revision.to_string());
                 ObjectBody::Value(last)
@@ -243,7 +243,7 @@ impl Engine {
     }
 }
 
-/// The namespace and the name in the object have to be those of the path.
+/// Checks that the object's namespace and name match the path.
 pub(super) fn check_place(object: &mut Value, target: &Target) -> Result<(), Status> {
     mutation::match_namespace(object, &target.namespace)?;
     let (name, asked) = (meta::name(object), &target.name);
@@ -258,7 +258,7 @@ pub(super) fn check_place(object: &mut Value, target: &Target) -> Result<(), Sta
     Ok(())
 }
 
-/// A version that the object names has to be the one that is; without one, the kind says whether that is allowed.
+/// The object's resourceVersion must be current. The kind decides whether it may be omitted.
 fn check_version(target: &Target, new: &mut Value, stored: &Stored) -> Result<(), Status> {
     let kind = &target.kind;
     let asked = meta::resource_version(new);
@@ -266,7 +266,7 @@ fn check_version(target: &Target, new: &mut Value, stored: &Stored) -> Result<()
         if !kind.rules.unconditional_update {
             let at = Path::new("metadata").child("resourceVersion");
             let errors = vec![field::invalid(&at, &0, "must be specified for an update")];
-            // Here upstream names the resource where it names the kind elsewhere.
+            // Upstream uses the resource here, although it uses the kind elsewhere.
             let resource = GroupVersionKind::new(&*kind.group, &*kind.version, &*kind.plural);
             return Err(Status::invalid(&resource, &target.name, errors));
         }
@@ -282,7 +282,7 @@ fn check_version(target: &Target, new: &mut Value, stored: &Stored) -> Result<()
     Err(Status::conflict(&target.resource(), &target.name, MODIFIED))
 }
 
-/// An update does not clear what the API server keeps. Where it would begin a deletion, validation refuses it.
+/// An update cannot clear the fields that the API server maintains. Validation rejects one that would start a deletion.
 fn keep_system_fields(new: &mut Value, old: &Value) {
     let Some(metadata) = new.get_mut("metadata").and_then(Value::as_object_mut) else { return };
     let before =
@@ -303,16 +303,16 @@ fn keep_system_fields(new: &mut Value, old: &Value) {
     }
 }
 
-/// Completes what an object, or its `subresource`, is to become.
+/// Prepares the new state of an object or its `subresource`.
 pub(super) fn prepare(context: &Context, kind: &Kind, subresource: &str, new: &mut Value, old: &Value) {
     mutation::with_kind_context(context, |hooks| match subresource {
-        // What a binding changes is made by the API server itself.
+        // The API server itself computes the changes of a binding.
         "binding" => {}
         _ => kind.prepare_subresource(subresource, new, old, hooks),
     });
 }
 
-/// What is wrong with what an object, or its `subresource`, is to become.
+/// Validates the new state of an object or its `subresource`.
 pub(super) fn errors(
     context: &Context,
     kind: &Kind,
@@ -328,7 +328,7 @@ pub(super) fn errors(
     errors
 }
 
-/// Whether two objects are stored alike, but for the times at which their managers wrote.
+/// Whether two objects are stored identically, apart from their managers' timestamps.
 fn same(new: &Value, old: &Value) -> bool {
     if new["metadata"]["managedFields"] == old["metadata"]["managedFields"] {
         return new == old;
@@ -340,13 +340,13 @@ fn uid_conflict(target: &Target, key: &str, wanted: &str, found: &str) -> Status
     Status::conflict(&target.resource(), &target.name, precondition_failed(key, "UID", wanted, found))
 }
 
-/// What upstream's storage says of the object at a key whose `field` is not the one that is wanted.
+/// Upstream's storage message for an object at a key whose `field` does not match the precondition.
 pub(crate) fn precondition_failed(key: &str, field: &str, wanted: &str, found: &str) -> String {
     let why = format!("Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {found}");
     invalid_object(key, &why)
 }
 
-/// How upstream's storage refuses a write for what it finds at a key.
+/// Upstream's storage message for a write rejected because of the object at a key.
 pub(super) fn invalid_object(key: &str, why: &str) -> String {
     format!("StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: {why}")
 }

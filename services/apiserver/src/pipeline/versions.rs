@@ -26,7 +26,7 @@ impl Engine {
         Registry::builtin().by_kind(group, version, &kind.kind)
     }
 
-    /// The object in the version that is asked for.
+    /// Converts the object to the requested version.
     pub(crate) async fn convert(&self, kind: &Arc<Kind>, stored: &Arc<Stored>) -> Result<Value, Status> {
         Ok(match self.answer(kind, stored.clone()).await? {
             ObjectBody::Stored(stored) => stored.value(),
@@ -34,12 +34,12 @@ impl Engine {
         })
     }
 
-    /// A written object in the version that was asked for.
+    /// Returns a written object in the requested version.
     pub(crate) async fn answer(&self, kind: &Arc<Kind>, stored: Arc<Stored>) -> Result<ObjectBody, Status> {
         Ok(mutation::answer(kind, self.in_version(kind, stored).await?))
     }
 
-    /// An object in the version that is stored.
+    /// Converts an object to the storage version.
     pub(crate) async fn to_stored(&self, kind: &Kind, stored: &Kind, object: Value) -> Result<Value, Status> {
         if kind.api_version() == stored.api_version() {
             return Ok(object);
@@ -47,9 +47,9 @@ impl Engine {
         self.parts()?.converter.convert(kind, stored, object).await
     }
 
-    /// Whether an object that was just read from the store would be stored otherwise now: with another key, in another version,
-    /// or with the defaults of a later definition. Then even an update that changes nothing writes it, as upstream's
-    /// `GuaranteedUpdate` does; key rotation and storage migration rest on that.
+    /// Whether an object just read from the store would now be stored differently: with another encryption key, in
+    /// another version, or with a newer CRD's defaults. If so, even a no-op update writes it, as upstream's
+    /// `GuaranteedUpdate` does. Key rotation and storage migration depend on that.
     pub(super) async fn is_stale(&self, kind: &Kind, stored: &Stored, object: &Value) -> Result<bool, Status> {
         let storage = self.codec(kind)?.kind;
         if stored.stale || stored.type_meta.api_version != storage.api_version() {
@@ -59,14 +59,14 @@ impl Engine {
         Ok(codec::value(&self.to_stored(kind, &storage, object.clone()).await?) != *raw)
     }
 
-    /// An object that is not stored any more, as it would be answered if it were.
+    /// Returns an object that is no longer stored as a read would have returned it.
     pub(crate) async fn as_if_stored(&self, kind: &Kind, object: Value) -> Result<Value, Status> {
         let stored = self.codec(kind)?.kind.clone();
         let object = self.to_stored(kind, &stored, object).await?;
         self.parts()?.converter.convert(&stored, kind, object).await
     }
 
-    /// A stored object; if a webhook converts it, in the version that is asked for.
+    /// Returns a stored object, converted to the requested version if a webhook converts it.
     pub(crate) async fn in_version(&self, kind: &Arc<Kind>, stored: Arc<Stored>) -> Result<Arc<Stored>, Status> {
         if !is_by_webhook(kind) {
             return Ok(stored);
@@ -75,7 +75,7 @@ impl Engine {
         converted.into_iter().next().ok_or_else(|| Status::internal("a conversion of nothing"))
     }
 
-    /// The same of a list, whose objects are converted together.
+    /// Converts a list to the requested version, all objects together.
     pub(crate) async fn list_in_version(&self, mut list: ListAnswer) -> Result<ListAnswer, Status> {
         if is_by_webhook(&list.kind) {
             list.items = in_version(&self.parts()?.converter, &list.kind, list.items).await?;
@@ -93,7 +93,7 @@ pub(super) fn dry_run_result(kind: &Kind, mut object: Value) -> ObjectBody {
     ObjectBody::Value(object)
 }
 
-/// Custom resources that a webhook converts, in the version that is asked for.
+/// Converts custom resources to the requested version through their webhook.
 pub(super) async fn in_version(
     converter: &Converter,
     kind: &Arc<Kind>,

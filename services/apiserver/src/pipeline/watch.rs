@@ -29,55 +29,55 @@ const BOOKMARKS: Duration = Duration::from_secs(60);
 /// How long before its end a watch sends a last bookmark.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 
-/// A watch that is asked to last longer ends after a year.
+/// The maximum duration of a watch: one year.
 const LONGEST: Duration = Duration::from_hours(365 * 24);
 
-/// What a watcher gets.
+/// An item of a watch stream.
 #[derive(Debug, Clone)]
 pub(crate) enum WatchItem {
-    /// An event. Of an object that left the selection, its last version in it, at the event's revision.
+    /// An event. For an object that left the selection, its last matching version with the event's revision.
     Event(Change, Arc<Stored>),
     /// Everything up to this revision was sent; the flag marks the end of the initial events.
     Bookmark(i64, bool),
-    /// The answer to a question for progress: everything up to this revision was sent.
+    /// The response to a progress request: everything up to this revision was sent.
     Progress(i64),
-    /// The watch ends with this.
+    /// The error that ends the watch.
     Error(Box<Status>),
 }
 
 /// A running watch.
 pub(crate) struct Watcher {
-    /// The kind in the version that was asked for.
+    /// The kind in the requested version.
     pub(crate) kind: Arc<Kind>,
     heads: watch::Receiver<Head>,
     ready: VecDeque<WatchItem>,
     events: mpsc::Receiver<Dispatch>,
-    /// Everything up to this revision was handed out or is in `ready`.
+    /// Everything up to this revision was delivered or is in `ready`.
     reached: i64,
     end: Instant,
     /// When the next bookmark is due.
     bookmark: Option<Instant>,
-    /// Rings for the end or for the bookmark. Kept, since an event should not set a timer for each of its watchers.
+    /// The timer for the end or the next bookmark. It is reused so that an event does not create a timer per watcher.
     alarm: Pin<Box<Sleep>>,
-    /// The revisions that are to be confirmed, each by an answer of its own, in order.
+    /// The revisions of pending progress requests, in order. Each gets its own response.
     asked: VecDeque<i64>,
     ended: bool,
-    /// For what a webhook converts.
+    /// Set if a webhook converts the objects.
     converter: Option<Converter>,
-    /// What is selected by fields that only a webhook knows goes through here.
+    /// Buffers events whose selected fields are known only after webhook conversion.
     unfiltered: Option<UnfilteredEvents>,
-    /// Writes cost more the more watch.
+    /// Counts this watch, since writes cost more the more watchers there are.
     pub(super) counted: Option<Watching>,
     /// Records the watch's end.
     pub(super) ending: Option<Ending>,
-    /// Dropped when what was there at the begin was handed out.
+    /// Dropped once the initial events have been delivered.
     begins: Option<oneshot::Sender<()>>,
 }
 
 // === impl Engine ===
 
 impl Engine {
-    /// Starts a watch. What is wrong with its revision comes as its first item, as clients of Kubernetes expect it.
+    /// Starts a watch. A revision error is delivered as its first item, as Kubernetes clients expect.
     pub(crate) async fn watch_objects(
         &self,
         context: &Context,
@@ -91,7 +91,7 @@ impl Engine {
         self.fresh_cache(context, fresh).await?;
         let begin = begin.unwrap_or_else(|| Begin::After(self.cache.head().revision));
         let subscribed = self.cache.subscribe(&target.kind.storage, taken.clone(), begin).await?;
-        // Asked behind the begin: what is lost later ends the watch.
+        // Checked after subscribing. An object that becomes unreadable later ends the watch.
         if let Some((snapshot, _)) = self.cache.snapshot(&target.kind.storage) {
             snapshot.check(taken)?;
         }
@@ -114,7 +114,7 @@ impl Engine {
     }
 }
 
-/// Where a watch begins, and how fresh the cache has to be for it; None: at the newest that it has by then.
+/// Returns where a watch starts, and how fresh the cache must be. `None` starts at the cache's latest revision by then.
 fn begin(options: &ListOptions) -> (Option<Begin>, Fresh) {
     match (options.initial_events, options.revision) {
         (Some(true), revision) => (Some(Begin::Now), Fresh::of(revision)),
@@ -128,7 +128,7 @@ fn begin(options: &ListOptions) -> (Option<Begin>, Fresh) {
 // === impl Watcher ===
 
 impl Watcher {
-    /// One that has nothing to hand out until `end`.
+    /// Creates a watcher that yields nothing until `end`.
     fn new(kind: Arc<Kind>, cache: &Cache, end: Instant) -> Self {
         Self {
             kind,
@@ -149,8 +149,8 @@ impl Watcher {
         }
     }
 
-    /// Takes a subscription up: what is there at its begin, what has happened since, and what will. It was made for `taken`, of
-    /// which `selection` is what is wanted.
+    /// Attaches a subscription: its initial objects, its backlog and its future events. The subscription is for
+    /// `taken`, which `selection` narrows.
     async fn begin(
         &mut self,
         subscription: Subscription,
@@ -177,19 +177,19 @@ impl Watcher {
         Ok(())
     }
 
-    /// Ends the watch with this.
+    /// Ends the watch with this error.
     fn fail(&mut self, status: Status) {
         self.ready.push_back(WatchItem::Error(Box::new(status)));
         self.ended = true;
     }
 
-    /// Asks to be told when everything up to `revision` was handed out. Each question gets its answer, because a client
-    /// counts them.
+    /// Requests a progress notification once everything up to `revision` is delivered. Each request gets its own
+    /// response, because clients count them.
     pub(crate) fn ask(&mut self, revision: i64) {
         self.asked.push_back(revision);
     }
 
-    /// Keeps the request's place until what was there at the begin was handed out, but not for a client that does not take it.
+    /// Holds the request's slot until the initial events are delivered, unless the client does not read them in time.
     pub(super) fn begins_from(&mut self, place: Permit, deadline: Instant) {
         if self.ready.is_empty() {
             return;
@@ -202,7 +202,7 @@ impl Watcher {
         });
     }
 
-    /// The next item; None at the end. May be dropped while it waits and called again.
+    /// Returns the next item, or `None` at the end. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<WatchItem> {
         loop {
             self.judge().await;
@@ -216,14 +216,15 @@ impl Watcher {
                 drop(self.ending.take());
                 return None;
             }
-            // What was dispatched before this revision was published is in the channel by now.
+            // Everything dispatched before this revision was published is now in the channel.
             let head = self.heads.borrow_and_update().revision;
             match self.events.try_recv() {
                 Ok(dispatch) => {
                     self.take(dispatch);
                     continue;
                 }
-                // It was too slow and is cut off. It has not got everything up to that revision, and must not be told so.
+                // The watcher was too slow and was disconnected. It missed events up to that revision, so do not report
+                // progress.
                 Err(TryRecvError::Disconnected) => {
                     self.ended = true;
                     continue;
@@ -254,8 +255,8 @@ impl Watcher {
         }
     }
 
-    /// Finds out which events belong to a selection by fields that only a webhook knows. They stay where they are until that
-    /// is done.
+    /// Filters events by fields that are known only after webhook conversion. The events stay buffered until that
+    /// completes.
     async fn judge(&mut self) {
         let (Some(unfiltered), Some(converter)) = (&self.unfiltered, &self.converter) else { return };
         match unfiltered.judge(converter, &self.kind).await {
@@ -265,10 +266,10 @@ impl Watcher {
         self.unfiltered.iter_mut().for_each(UnfilteredEvents::clear);
     }
 
-    /// Brings the events that are there into the version that is asked for. They stay where they are until that is done.
+    /// Converts the buffered events to the requested version. They stay buffered until that completes.
     async fn convert(&mut self) {
         let Some(converter) = &self.converter else { return };
-        // Those behind it were converted together with it, or will be when one of them is the first.
+        // Later events were converted with this one, or will be when one of them reaches the front.
         if let Some(WatchItem::Event(_, first)) = self.ready.front()
             && first.type_meta.api_version == self.kind.api_version()
         {
@@ -293,7 +294,7 @@ impl Watcher {
         }
     }
 
-    /// The next item, if it is there already.
+    /// Returns the next item if one is ready.
     pub(crate) fn ready(&mut self) -> Option<WatchItem> {
         if self.converter.is_some() {
             return None;
@@ -358,7 +359,7 @@ mod tests {
         Watcher { events, reached, ..Watcher::new(kind, &cache, Instant::now() + Duration::from_secs(60)) }
     }
 
-    /// Who goes on behind such a revision would never hear of what it was cut off from.
+    /// A client that resumed after such a revision would never see the events it missed.
     #[tokio::test(start_paused = true)]
     async fn who_was_cut_off_is_told_no_revision() {
         let (_feed, cache) = filled().await;
@@ -387,7 +388,7 @@ mod tests {
         while let Some(WatchItem::Progress(revision)) = watcher.next().await {
             answers.push(revision);
         }
-        // All three before the watch ends.
+        // All three arrive before the watch ends.
         assert_eq!(answers.len(), 3, "{answers:?}");
         assert!(answers.is_sorted() && answers[0] >= 7 && answers[2] >= 8, "{answers:?}");
     }

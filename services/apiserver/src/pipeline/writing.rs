@@ -30,7 +30,7 @@ use crate::contract::{Companion, Context, Stored};
 use crate::error::Error;
 use crate::input::options::WriteOptions;
 
-/// One write, with what all its tries share.
+/// One write, and the state shared by its attempts.
 pub(super) struct Writing<'a> {
     pub(super) engine: &'a Engine,
     pub(super) context: &'a Context,
@@ -44,19 +44,20 @@ pub(super) struct Writing<'a> {
     /// Whether an object that is too large for the store is written without its `managedFields`, as upstream does for all but
     /// an apply and a delete.
     pub(super) sheds_managers: bool,
-    /// Whether a try has reached the store. What fails then may be written, and must not be done twice.
+    /// Whether an attempt has reached the store. After that, a failed write may have committed and must not be
+    /// repeated.
     pub(super) sent: AtomicBool,
 }
 
-/// An object as it is stored, and the same in the version that is asked for.
+/// An object as stored, and in the requested version.
 pub(super) type Old<'a> = (&'a Stored, &'a Value);
 
-/// What a try came to. The inner error is the version that came between.
+/// The result of an attempt. The inner error is the conflicting version.
 pub(super) type Tried<T> = Result<Result<T, Base>, Status>;
 
-/// The version that a try starts from.
+/// The version that an attempt starts from.
 pub(super) struct Base {
-    /// None: there is no such object.
+    /// `None` if the object does not exist.
     pub(super) stored: Option<Arc<Stored>>,
     /// Whether it is known to be the newest.
     pub(super) fresh: bool,
@@ -73,7 +74,7 @@ impl Base {
 // === impl Writing ===
 
 impl Writing<'_> {
-    /// What the first try starts from: the cache has it, or the store is asked.
+    /// Returns the base of the first attempt, from the cache or else from the store.
     pub(super) async fn base(&self, key: &str) -> Result<Base, Status> {
         match self.engine.cache.get(&self.target.kind.storage, key) {
             Some(stored) => Ok(Base { stored: Some(stored), fresh: false }),
@@ -81,13 +82,14 @@ impl Writing<'_> {
         }
     }
 
-    /// What there is now.
+    /// Returns the current version.
     pub(super) async fn newest(&self, key: &str) -> Result<Base, Status> {
         let stored = self.engine.read_key(&self.target.kind, key, self.context.deadline).await?;
         Ok(Base { stored: stored.map(Arc::new), fresh: true })
     }
 
-    /// The cache may be late: what it made us refuse is judged again if there is a newer version. Else it stays refused.
+    /// Returns a newer version to retry a rejected write with, since the cache may be stale. Returns `refusal` if there
+    /// is none.
     pub(super) async fn newer(&self, key: &str, base: &Base, refusal: Status) -> Result<Base, Status> {
         if base.fresh || self.sent.load(Ordering::Relaxed) || refusal.is_timeout() {
             return Err(refusal);
@@ -96,13 +98,13 @@ impl Writing<'_> {
         if newest.revision() == base.revision() { Err(refusal) } else { Ok(newest) }
     }
 
-    /// Who keeps book of the fields that it changes.
+    /// Returns the field manager that tracks this write.
     pub(super) fn field_manager<'b>(&'b self, options: &'b WriteOptions) -> FieldManager<'b> {
         let Self { engine, context, target, subresource, .. } = *self;
         FieldManager { engine, context, kind: &target.kind, subresource, options }
     }
 
-    /// Lets plugins change the object, or refuse it.
+    /// Runs mutating admission, which may change or reject the object.
     pub(super) async fn mutate(&self, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         if self.admit == Admit::Yes {
             let chain = &self.engine.parts()?.admission;
@@ -113,7 +115,7 @@ impl Writing<'_> {
         Ok(())
     }
 
-    /// Makes the object what is to be stored, or says why it can't be. Answers what has to be written along with it.
+    /// Prepares and validates the object for storage. Returns the companions to write with it.
     pub(super) async fn judge(&self, object: &mut Value, old: Option<Old<'_>>) -> Result<Vec<Companion>, Status> {
         let (context, kind) = (self.context, &self.target.kind);
         let before = old.map(|(_, before)| before);
@@ -135,7 +137,7 @@ impl Writing<'_> {
         if !errors.is_empty() {
             return Err(kind.invalid(meta::name(object), errors));
         }
-        // Who writes a status is no one to be warned of the rest.
+        // A status update gets no warnings about the rest of the object.
         if self.subresource.is_empty() {
             let warnings = mutation::with_kind_context(context, |hooks| kind.warnings(object, before, hooks));
             warnings.into_iter().for_each(|warning| context.warn(warning));
@@ -161,7 +163,7 @@ impl Writing<'_> {
         }
     }
 
-    /// What its kind finds wrong with the object.
+    /// Returns the kind's validation errors for the object.
     fn errors(&self, object: &Value, old: Option<Old<'_>>) -> ErrorList {
         let (context, kind) = (self.context, &self.target.kind);
         let judged = mutation::judged(context, self.subresource, self.admit, object);
@@ -171,7 +173,7 @@ impl Writing<'_> {
         }
     }
 
-    /// Lets plugins refuse the object as it will be. None of them changes it any more.
+    /// Runs validating admission on the final object. Plugins can no longer change it.
     pub(super) async fn allow(&self, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         if self.admit == Admit::No {
             return Ok(());
@@ -180,7 +182,7 @@ impl Writing<'_> {
         self.engine.parts()?.admission.validate(&attributes).instrument(self.context.step("admit.validate")).await
     }
 
-    /// Refuses a role or a binding that gives more than its writer holds.
+    /// Rejects a role or binding that grants more than its writer holds.
     async fn forbid_escalation(&self, object: &Value, old: Option<&Value>) -> Result<(), Status> {
         let Target { kind, namespace, name } = self.target;
         if kind.group != "rbac.authorization.k8s.io" || self.admit == Admit::No || self.context.internal {
@@ -192,7 +194,7 @@ impl Writing<'_> {
         judge.settle(self.context.deadline, || escalation::check(&judge, &write)).await
     }
 
-    /// Lets plugins refuse a delete with these options.
+    /// Runs admission for a delete with these options.
     pub(super) async fn allow_delete(&self, old: &Value, options: &Value) -> Result<(), Status> {
         if self.admit == Admit::No {
             return Ok(());
@@ -203,7 +205,7 @@ impl Writing<'_> {
         chain.validate(&attributes).await
     }
 
-    /// Writes an object in place of the old one, of which there is none for a create; None deletes.
+    /// Replaces the old object, which is absent for a create. A new object of `None` deletes it.
     pub(super) async fn persist(
         &self,
         key: &str,
@@ -231,7 +233,7 @@ impl Writing<'_> {
         }
     }
 
-    /// The same for an object that is there: another version of it may have come between.
+    /// Writes over an existing object, which may have changed concurrently.
     pub(super) async fn replace(
         &self,
         key: &str,

@@ -5,7 +5,7 @@ use trireme_machinery::status::{Details, Reason, Status};
 
 use super::clauses::{self, Target};
 
-/// The format of an answer.
+/// The format of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Format {
     /// `application/json`.
@@ -17,7 +17,7 @@ pub(crate) enum Format {
     Protobuf,
 }
 
-/// What of the objects an answer shows.
+/// Which representation of the objects a response contains.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) enum Shape {
     /// The objects.
@@ -31,32 +31,32 @@ pub(crate) enum Shape {
     MetadataList(&'static str),
 }
 
-/// How an answer is written.
+/// How a response is encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Form {
-    /// As what.
+    /// The wire format.
     pub(crate) format: Format,
-    /// Showing what.
+    /// The representation.
     pub(crate) shape: Shape,
-    /// With line breaks, for people.
+    /// Whether to pretty-print.
     pub(crate) pretty: bool,
 }
 
-/// Who answers with objects.
+/// The type of objects in a response, which determines the available forms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Objects {
-    /// A kind of Kubernetes, with this verb.
+    /// A built-in kind.
     Builtin {
-        /// Whether the verb is one of those that may stream.
+        /// Whether the verb may stream.
         streams: bool,
-        /// Whether there are columns for it.
+        /// Whether it has Table columns.
         tables: bool,
     },
-    /// A kind that a definition made: its objects have no protobuf, their metadata has.
+    /// A custom resource. Only its metadata is available as protobuf.
     Custom,
 }
 
-/// All formats, the one first that those get who don't mind.
+/// All formats, starting with the default.
 const FORMATS: [Format; 3] = [Format::Json, Format::Yaml, Format::Protobuf];
 
 // === impl Format ===
@@ -71,7 +71,7 @@ impl Format {
         }
     }
 
-    /// The media type of a watch, as the client may ask for it. YAML has none.
+    /// The media type that a client requests for a watch. YAML has none.
     fn stream_type(self) -> Option<&'static str> {
         match self {
             Self::Json => Some("application/json;stream=watch"),
@@ -81,7 +81,7 @@ impl Format {
     }
 }
 
-/// The form of objects that the client likes best of those there are; 406 if it likes none.
+/// Negotiates the client's preferred form for objects; 406 if none is acceptable.
 pub(crate) fn objects(accept: &str, objects: Objects) -> Result<Form, Status> {
     if let Objects::Builtin { streams, .. } = objects
         && !clauses::names_any(accept, &FORMATS.map(Format::media_type))
@@ -96,19 +96,20 @@ pub(crate) fn objects(accept: &str, objects: Objects) -> Result<Form, Status> {
     .ok_or_else(not_acceptable)
 }
 
-/// The form of what can't be turned into anything else: refusals and documents. None if the client takes none.
+/// Negotiates the form of errors and documents, which have no other representation. Returns `None` if the client
+/// accepts none.
 pub(crate) fn plain(accept: &str) -> Option<Form> {
     choose(accept, |_, target| target.is_none().then_some(Shape::Object))
 }
 
-/// The format of the one document that tells of everything which is served, if the client wants it.
+/// The format of the aggregated discovery document, if the client requests it.
 pub(crate) fn aggregated(accept: &str) -> Option<Format> {
     const AGGREGATED: Target<'_> =
         Target { group: "apidiscovery.k8s.io", version: "v2", kind: "APIGroupDiscoveryList" };
     choose(accept, |_, target| (target == Some(AGGREGATED)).then_some(Shape::Object)).map(|form| form.format)
 }
 
-/// Whether a watch can be written so; 406 if not.
+/// Checks that a watch can be encoded in this form; 406 if not.
 pub(crate) fn streams(form: &Form) -> Result<(), Status> {
     match form.format.stream_type() {
         Some(_) => Ok(()),
@@ -116,7 +117,7 @@ pub(crate) fn streams(form: &Form) -> Result<(), Status> {
     }
 }
 
-/// The first of the client's wishes that `offer` has something for.
+/// Returns the client's most preferred clause that `offer` supports.
 fn choose(accept: &str, offer: impl Fn(Format, Option<Target<'_>>) -> Option<Shape>) -> Option<Form> {
     if accept.is_empty() {
         return offer(Format::Json, None).map(|shape| Form { shape, ..Form::default() });
@@ -148,7 +149,7 @@ fn shape(format: Format, target: Target<'_>) -> Option<Shape> {
     }
 }
 
-/// 406 of the router, which knows nothing but media types.
+/// The 406 of upstream's router, which considers only media types.
 fn not_routed(streams: bool) -> Status {
     let streams = FORMATS.into_iter().filter_map(|format| format.stream_type().filter(|_| streams));
     let all: Vec<&str> = FORMATS.into_iter().map(Format::media_type).chain(streams).collect();
@@ -156,12 +157,12 @@ fn not_routed(streams: bool) -> Status {
     Status::failure(406, Reason::NotAcceptable, message).with_details(Details::default())
 }
 
-/// 406 of whoever would answer.
+/// The 406 of a request handler.
 pub(crate) fn not_acceptable() -> Status {
     Status::not_acceptable(FORMATS.map(Format::media_type))
 }
 
-/// 406 where the metadata of a list is asked for and there is one object, or the other way round.
+/// Returns 406 if list metadata is requested for a single object, or the reverse.
 pub(super) fn misfit(shape: &Shape, kind: Option<&Kind>, is_list: bool) -> Result<(), Status> {
     let Some(kind) = kind else { return Ok(()) };
     let list = if is_list { "List" } else { "" };
@@ -193,7 +194,7 @@ mod tests {
         (form.format, form.shape)
     }
 
-    /// What clients of Kubernetes send.
+    /// Headers that Kubernetes clients send.
     #[test]
     fn the_first_form_there_is_wins() {
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
@@ -229,7 +230,7 @@ mod tests {
         assert_eq!(refused("text/plain", Objects::Custom), format!("{only}: {three}"));
         assert_eq!(refused("application/vnd.kubernetes.protobuf", Objects::Custom), format!("{only}: {three}"));
         assert_eq!(refused("application/json;as=Table;v=v9;g=meta.k8s.io", PODS), format!("{only}: {three}"));
-        // As the conformance test "should return a 406 for a backend which does not implement metadata" has it.
+        // As in the conformance test "should return a 406 for a backend which does not implement metadata".
         let review = Objects::Builtin { streams: false, tables: false };
         assert_eq!(refused("application/json;as=Table;v=v1;g=meta.k8s.io", review), format!("{only}: {three}"));
         let yaml = objects("application/yaml", PODS).unwrap();

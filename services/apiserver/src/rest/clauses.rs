@@ -2,10 +2,10 @@
 
 use super::accept::Format;
 
-/// More clauses than anybody sends are not looked at.
+/// The maximum number of clauses parsed, more than any real client sends.
 const MOST: usize = 32;
 
-/// What an answer is to be turned into: `as=Table;v=v1;g=meta.k8s.io`.
+/// The representation that a response is converted to: `as=Table;v=v1;g=meta.k8s.io`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Target<'a> {
     pub(crate) group: &'a str,
@@ -21,10 +21,11 @@ pub(super) struct Clause<'a> {
     parameters: Vec<(&'a str, &'a str)>,
 }
 
-/// The clauses of a header, those that the client likes best first.
+/// Parses a header's clauses, most preferred first.
 pub(super) fn read(header: &str) -> Vec<Clause<'_>> {
     let mut clauses: Vec<Clause<'_>> = header.split(',').filter_map(Clause::read).take(MOST).collect();
-    // What is "better" is no order (`*/*;q=0.9` and `a/b;q=0.1` are better than each other), so how it is sorted matters.
+    // The comparison is not an ordering (`*/*;q=0.9` and `a/b;q=0.1` each beat the other), so the sort algorithm
+    // matters.
     for end in 1..clauses.len() {
         let mut at = end;
         while at > 0 && clauses[at].is_better(&clauses[at - 1]) {
@@ -35,8 +36,8 @@ pub(super) fn read(header: &str) -> Vec<Clause<'_>> {
     clauses
 }
 
-/// Whether one of the clauses names one of these media types, or any. Neither wildcards in a half of it nor parameters count:
-/// so upstream's router looks at it, before anybody else does.
+/// Whether a clause names one of these media types or `*/*`. Partial wildcards and parameters are ignored, as in
+/// upstream's router, which runs before any other negotiation.
 pub(super) fn names_any(header: &str, media_types: &[&str]) -> bool {
     header.is_empty()
         || header.split(',').any(|clause| {
@@ -73,7 +74,7 @@ impl<'a> Clause<'a> {
             || (self.media.1 != "*" && other.media.1 == "*")
     }
 
-    /// Whether this format would do.
+    /// Whether the clause accepts this format.
     pub(super) fn takes(&self, format: Format) -> bool {
         let (kind, sub) = format.media_type().split_once('/').unwrap_or_default();
         match self.media {
@@ -88,7 +89,7 @@ impl<'a> Clause<'a> {
         self.parameters.iter().rev().find(|(known, _)| *known == name).map(|(_, value)| *value)
     }
 
-    /// What it wants the answer turned into, if anything.
+    /// The representation that the clause requests, if any.
     pub(super) fn target(&self) -> Option<Target<'a>> {
         let (group, version, kind) = (self.parameter("g"), self.parameter("v"), self.parameter("as"));
         (group.is_some() || version.is_some() || kind.is_some()).then(|| Target {
@@ -107,7 +108,7 @@ mod tests {
         read(header).iter().map(|clause| format!("{}/{}", clause.media.0, clause.media.1)).collect()
     }
 
-    /// As `goautoneg`, which upstream reads the header with, puts them.
+    /// Matches the order of `goautoneg`, which upstream uses to parse the header.
     #[test]
     fn the_best_clause_comes_first() {
         assert_eq!(order("a/b;q=0.1, c/d"), ["c/d", "a/b"]);

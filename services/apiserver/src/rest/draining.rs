@@ -7,40 +7,40 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use crate::contract::Request;
 use crate::pipeline::limit::is_long;
 
-/// Who watches over the server itself is answered to the end, and the API server too, in whose name others may ask.
+/// Health and metrics endpoints are served until the end, and so are requests with an API server's user agent.
 const PAGES: [&str; 4] = ["/readyz", "/livez", "/healthz", "/metrics"];
 const OURS: &str = "kube-apiserver/";
 
-/// Knows who is still served. Clones share it.
+/// Tracks the requests in flight. Clones share the state.
 #[derive(Clone, Default)]
 pub(crate) struct Draining {
     has_begun: CancellationToken,
     served: TaskTracker,
 }
 
-/// Somebody who is served until this is dropped.
+/// A request that counts as in flight until this is dropped.
 pub(super) struct ActiveRequest {
-    /// Nobody waits for requests that last as long as their clients like.
+    /// Shutdown does not wait for long-running requests.
     _counted: Option<TaskTrackerToken>,
 }
 
 // === impl Leaving ===
 
 impl Draining {
-    /// Lets nobody in any more, and waits until those who are have their answers.
+    /// Stops admitting requests, and waits for those in flight to finish.
     pub(crate) async fn begin(&self) {
         self.has_begun.cancel();
         self.served.close();
         self.served.wait().await;
     }
 
-    /// Lets a request in; None if it comes too late.
+    /// Admits a request, or returns `None` if draining has begun.
     pub(super) fn enter(&self, request: &Request) -> Option<ActiveRequest> {
         let path = &request.info.path;
         if PAGES.iter().any(|page| path.starts_with(page)) || request.user_agent.starts_with(OURS) {
             return Some(ActiveRequest { _counted: None });
         }
-        // Counted first: else the last one could be missed.
+        // Count before checking, or the last request could be missed.
         let counted = self.served.token();
         let is_counted = !is_long(&request.info);
         (!self.has_begun.is_cancelled()).then(|| ActiveRequest { _counted: Some(counted).filter(|_| is_counted) })

@@ -15,23 +15,23 @@ use crate::input::extent;
 use crate::pipeline::{ListAnswer, ObjectAnswer, ObjectBody, answer};
 use crate::tables::{self, IncludeObject};
 
-/// What nests so deep is not indented: if it is wide too, that would be gigabytes of blanks.
+/// Values nested this deeply are not indented: a wide one would produce gigabytes of spaces.
 const PRETTY_DEPTH: usize = 64;
 
-/// What an answer's form needs beside the objects.
+/// The settings for encoding a response.
 #[derive(Debug, Clone)]
 pub(super) struct Style {
-    /// How it is written.
+    /// The form of a successful response.
     pub(super) form: Form,
-    /// How it is refused.
+    /// The form of an error.
     pub(super) refusal: Form,
-    /// What a Table's rows carry.
+    /// What a Table's rows include of each object.
     pub(super) include: IncludeObject,
     /// The time that ages are counted from.
     pub(super) now: Timestamp,
 }
 
-/// One object.
+/// Encodes one object.
 pub(super) fn object(answer: &ObjectAnswer, style: &Style) -> Vec<u8> {
     let form = &style.form;
     match (&form.shape, &answer.kind, &answer.object) {
@@ -69,7 +69,7 @@ fn metadata(object: &ObjectBody, version: &str, form: &Form) -> Vec<u8> {
 /// Appends an object's metadata as the JSON of a PartialObjectMetadata.
 pub(super) fn partial(object: &ObjectBody, version: &str, out: &mut Vec<u8>) {
     match object {
-        // Of a DaemonSet's annotations one is left out.
+        // One of a DaemonSet's annotations is omitted.
         ObjectBody::Stored(stored) if stored.type_meta.kind != "DaemonSet" => {
             out.extend_from_slice(br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/"#);
             out.extend_from_slice(version.as_bytes());
@@ -81,7 +81,7 @@ pub(super) fn partial(object: &ObjectBody, version: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// A list in any form but the default one, which comes in [`Pieces`](super::list_chunks::Pieces).
+/// Encodes a list in any form except the default, which is streamed as [`Pieces`](super::list_chunks::Pieces).
 pub(super) fn list(answer: &ListAnswer, style: &Style) -> Vec<u8> {
     let form = &style.form;
     match (&form.shape, form.format) {
@@ -100,7 +100,7 @@ pub(super) fn list(answer: &ListAnswer, style: &Style) -> Vec<u8> {
     }
 }
 
-/// JSON that is written already, in the form that is asked for.
+/// Converts already serialized JSON to the requested form.
 fn printed(mut json: Vec<u8>, form: &Form) -> Vec<u8> {
     if form.format == Format::Json && !form.pretty {
         json.push(b'\n');
@@ -109,7 +109,7 @@ fn printed(mut json: Vec<u8>, form: &Form) -> Vec<u8> {
     value(&deep::from_slice(&json).unwrap_or_default(), form)
 }
 
-/// Any value.
+/// Encodes any value.
 pub(crate) fn value(value: &Value, form: &Form) -> Vec<u8> {
     match (form.format, form.pretty) {
         (Format::Json, false) => {
@@ -127,7 +127,7 @@ pub(crate) fn value(value: &Value, form: &Form) -> Vec<u8> {
     }
 }
 
-/// For people: with line breaks, and with what an object is before what it says.
+/// Pretty-prints a value, with `kind`, `apiVersion` and `metadata` first.
 fn pretty(value: &Value) -> String {
     if extent::reaches(value, PRETTY_DEPTH) {
         return value.to_string();
@@ -155,7 +155,7 @@ pub(super) fn event_object(kind: &Arc<Kind>, body: ObjectBody, style: &Style, fi
             }
             event_value(&table, style)
         }
-        // What is no list can't be turned into one: it stays what it is.
+        // A single object cannot be converted to a list, so it is sent unchanged.
         Shape::MetadataList(_) => event_value(&answer.object.value(), style),
         _ => inside(object(&answer, &Style { form: event_form(style), ..style.clone() }), style),
     }
@@ -166,12 +166,12 @@ pub(super) fn event_value(object: &Value, style: &Style) -> Vec<u8> {
     inside(value(object, &event_form(style)), style)
 }
 
-/// An event of JSON is one line, whoever asks.
+/// A JSON event is always one line, even for clients that want pretty output.
 fn event_form(style: &Style) -> Form {
     Form { pretty: false, ..style.form.clone() }
 }
 
-/// JSON without the end of its line.
+/// Strips the trailing newline from JSON.
 fn inside(mut object: Vec<u8>, style: &Style) -> Vec<u8> {
     if style.form.format == Format::Json {
         object.pop();
@@ -179,7 +179,7 @@ fn inside(mut object: Vec<u8>, style: &Style) -> Vec<u8> {
     object
 }
 
-/// A stored object in the version that is asked for.
+/// Returns a stored object in the requested version.
 pub(super) fn body_of(kind: &Kind, stored: &Arc<Stored>) -> ObjectBody {
     answer(kind, stored.clone())
 }
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use crate::storage::codec::Codec;
 
-    /// As upstream answers: all of the metadata, but of a DaemonSet without what is a field of its own there.
+    /// Matches upstream: all metadata, except the DaemonSet annotation that upstream treats as a separate field.
     #[test]
     fn metadata_alone_is_made_of_the_cached_text() {
         let counter = "deprecated.daemonset.template.generation";

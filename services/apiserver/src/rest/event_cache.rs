@@ -14,16 +14,16 @@ use super::accept::{Form, Shape};
 use crate::cache::Change;
 use crate::contract::Stored;
 
-/// How many are kept: watchers that fell a little behind find theirs too.
+/// How many events are cached, so that slightly lagging watchers also get hits.
 const KEPT: usize = 8;
-/// Larger ones are not kept.
+/// Larger events are not cached.
 const LARGEST: usize = 128 << 10;
 
 thread_local! {
     static LATEST: RefCell<VecDeque<Encoded>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// An event, and all that its bytes depend on.
+/// An encoded event, and everything its encoding depends on.
 struct Encoded {
     change: Change,
     stored: Arc<Stored>,
@@ -32,7 +32,7 @@ struct Encoded {
     bytes: Bytes,
 }
 
-/// The event as `encode` writes it, or as it wrote it for somebody else.
+/// Encodes the event with `encode`, or reuses the bytes encoded for another watcher.
 pub(super) fn event(
     change: Change,
     stored: &Arc<Stored>,
@@ -40,7 +40,7 @@ pub(super) fn event(
     form: &Form,
     encode: impl FnOnce() -> Bytes,
 ) -> Bytes {
-    // Tables count ages from the time at which each watch began, and the first one has columns.
+    // Tables are not shared: ages depend on when each watch started, and only the first event has columns.
     if matches!(form.shape, Shape::Table(_)) {
         return encode();
     }

@@ -13,12 +13,12 @@ use flate2::write::GzEncoder;
 use futures::Stream;
 use tokio::task::yield_now;
 
-/// How much is compressed at once.
+/// The number of bytes compressed per step.
 const STEP: usize = 64 << 10;
-/// What is shorter waits for more.
+/// Shorter output is buffered until there is more.
 const SHORTEST: usize = 16 << 10;
 
-/// These pieces as one stream of gzip.
+/// Compresses these chunks into one gzip stream.
 pub(super) fn compressed(
     pieces: impl Iterator<Item = Bytes> + 'static,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> {
@@ -26,7 +26,7 @@ pub(super) fn compressed(
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         for piece in pieces {
             for step in piece.chunks(STEP) {
-                // A Vec takes everything.
+                // Writing to a Vec cannot fail.
                 let _ = encoder.write_all(step);
                 if encoder.get_ref().len() >= SHORTEST {
                     yield Ok::<Bytes, Infallible>(std::mem::take(encoder.get_mut()).into());
@@ -50,7 +50,7 @@ mod tests {
 
     #[tokio::test]
     async fn it_comes_whole_and_is_never_there_whole() {
-        // Such bytes don't become fewer.
+        // These bytes are incompressible.
         let mut text = vec![0; 1 << 20];
         rand::rng().fill_bytes(&mut text);
         let (first, rest) = text.split_at(1000);

@@ -12,43 +12,43 @@ use trireme_kinds::Kind;
 use crate::contract::Stored;
 use crate::pipeline::{ListAnswer, answer};
 
-/// How long a piece is. Shorter ones would make frames of their own in HTTP/2, each object one.
+/// The chunk size. With smaller chunks, each object would become its own HTTP/2 frame.
 const PIECE: usize = 64 << 10;
 const END: &[u8] = b"]}\n";
 
-/// A list on its way.
+/// A list being streamed.
 pub(super) struct Pieces {
     begin: String,
-    /// What stands before each object: a comma, but for the first, and what the object begins with.
+    /// The prefix of each object: a comma (except for the first) and the object's opening.
     before: String,
     items: Vec<Item>,
-    /// Which part is written next. The begin is the first; then come two for each object, and the end.
+    /// The index of the next part: first the list's opening, then two parts per object, then the end.
     part: usize,
-    /// How much of it is written already.
+    /// How much of that part has been written.
     written: usize,
-    /// How long everything is that is still to be written.
+    /// The number of bytes remaining.
     left: usize,
 }
 
 /// An object of the list.
 enum Item {
-    /// As the cache has it.
+    /// The cached object.
     Cached(Arc<Stored>),
-    /// In another version than it is stored in, without `kind` and `apiVersion`.
+    /// Converted from the storage version, without `kind` and `apiVersion`.
     Converted(String),
 }
 
 // === impl Pieces ===
 
 impl Pieces {
-    /// The pieces of a list.
+    /// Splits a list into chunks.
     pub(super) fn of(list: ListAnswer) -> Self {
         let metadata = Value::Object(list.whole_metadata());
         let (kind, api_version) = (&list.kind, list.kind.api_version());
-        // Kinds and versions are names of letters, digits, dots and slashes: nothing to escape.
+        // Kinds and versions contain only letters, digits, dots and slashes, so they need no escaping.
         let begin =
             format!(r#"{{"kind":"{}","apiVersion":"{api_version}","metadata":{metadata},"items":["#, kind.list_kind);
-        // Only custom resources say in a list what they are.
+        // Only custom resources carry their kind and apiVersion in a list.
         let before = match kind.custom {
             Some(_) => format!(r#",{{"kind":"{}","apiVersion":"{api_version}","#, kind.kind),
             None => ",{".to_owned(),
@@ -67,7 +67,7 @@ impl Pieces {
         Self { begin, before, items, part: 0, written: 0, left }
     }
 
-    /// How long what is still to come is.
+    /// The number of bytes remaining.
     pub(super) fn length(&self) -> usize {
         self.left
     }
@@ -107,7 +107,7 @@ impl Iterator for Pieces {
 // === impl Item ===
 
 impl Item {
-    /// The object behind its first brace. There is something in it: all objects have metadata.
+    /// The object after its opening brace. It is never empty, since all objects have metadata.
     fn inside(&self) -> &[u8] {
         let object = match self {
             Self::Cached(stored) => &stored.body[..],
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::storage::codec::Codec;
 
-    /// A list of these objects, which are stored in one version and asked for in another, as it is sent.
+    /// Returns the list that is sent for objects stored in one version and requested in another.
     fn sent(stored: &Arc<Kind>, asked: &Arc<Kind>, objects: &[Value]) -> (Vec<usize>, Value) {
         let codec = Codec::new(stored.clone());
         let list = ListAnswer {
@@ -164,7 +164,7 @@ mod tests {
             let (last, others) = pieces.split_last().unwrap();
             assert!(*last <= PIECE && others.iter().all(|length| *length == PIECE), "{pieces:?}");
             objects.iter_mut().for_each(|object| object["metadata"]["resourceVersion"] = json!("5"));
-            // Objects in lists of Kubernetes don't say what they are.
+            // Items in lists of built-in kinds have no kind or apiVersion.
             let metadata = json!({"resourceVersion": "7"});
             let expected = json!({"kind": "ConfigMapList", "apiVersion": "v1", "metadata": metadata, "items": objects});
             assert!(list == expected, "{lengths:?}");

@@ -9,27 +9,27 @@ use super::draining::{ActiveRequest, Draining};
 use crate::config::ListenerArgs;
 use crate::contract::Request;
 
-/// What pages of other origins may do, send and see: upstream's defaults.
+/// The allowed CORS methods, allowed headers and exposed headers: upstream's defaults.
 const METHODS: &str = "POST, GET, OPTIONS, PUT, DELETE, PATCH";
 const SENT: &str =
     "Content-Type, Content-Length, Accept-Encoding, X-CSRF-Token, Authorization, X-Requested-With, If-Modified-Since";
 const SEEN: &str = "Date";
 
-/// What the flags say about all answers.
+/// The flag settings that apply to all responses.
 pub(crate) struct Middleware {
     origins: Vec<Regex>,
     /// `Strict-Transport-Security`.
     transport: Option<HeaderValue>,
-    /// Which part of the requests ends its connection.
+    /// The fraction of requests that close their connection.
     chance: f64,
-    /// Tells who comes too late, if anybody is told that.
+    /// Rejects requests that arrive during shutdown, if that is enabled.
     leaving: Option<Draining>,
 }
 
 // === impl Around ===
 
 impl Middleware {
-    /// From the flags. `leaving` tells when nobody is let in any more.
+    /// Creates the middleware from the flags. `leaving` signals when new requests are no longer admitted.
     pub(crate) fn new(args: &ListenerArgs, leaving: Draining) -> Self {
         let directives = args.strict_transport_security_directives.join("; ");
         Self {
@@ -40,12 +40,12 @@ impl Middleware {
         }
     }
 
-    /// Whether clients are ever had to take another connection.
+    /// Whether clients are ever forced to reconnect.
     pub(super) fn retires(&self) -> bool {
         self.chance > 0.0 || self.leaving.is_some()
     }
 
-    /// Lets a request in, or says that it comes too late.
+    /// Admits a request, or rejects it because the server is shutting down.
     pub(super) fn enter(&self, http: &HttpRequest, request: &Request) -> Result<Option<ActiveRequest>, HttpResponse> {
         if self.chance > 0.0 && rand::random::<f64>() < self.chance {
             trireme_https::retire(http);
@@ -65,12 +65,12 @@ impl Middleware {
         })
     }
 
-    /// Whether a browser only asks what a page may do.
+    /// Whether this is a CORS preflight request.
     pub(super) fn is_preflight(&self, http: &HttpRequest) -> bool {
         *http.method() == Method::OPTIONS && self.origin(http).is_some()
     }
 
-    /// The headers that the answer gets besides its own.
+    /// The additional headers for the response.
     pub(super) fn headers(&self, http: &HttpRequest) -> Vec<(HeaderName, HeaderValue)> {
         let mut headers = Vec::new();
         if let Some(directives) = &self.transport {
@@ -88,7 +88,7 @@ impl Middleware {
         headers
     }
 
-    /// The origin of the page that asks, if it may.
+    /// The request's origin, if it is allowed.
     fn origin<'a>(&self, http: &'a HttpRequest) -> Option<&'a HeaderValue> {
         if self.origins.is_empty() {
             return None;
@@ -112,7 +112,7 @@ mod tests {
         Middleware::new(&config.listeners, Draining::default())
     }
 
-    /// After upstream's `TestCORSAllowedOrigins` and `TestWithHSTS`.
+    /// Based on upstream's `TestCORSAllowedOrigins` and `TestWithHSTS`.
     #[test]
     fn pages_of_some_origins_may_ask() {
         let asks = |origin: &str| TestRequest::default().insert_header((header::ORIGIN, origin)).to_http_request();

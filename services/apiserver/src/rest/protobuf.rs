@@ -13,25 +13,25 @@ use super::encode::{self, body_of};
 use crate::contract::Stored;
 use crate::pipeline::{ListAnswer, ObjectBody};
 
-/// An object of the type that it names.
+/// Encodes an object as the type it declares.
 pub(super) fn value(value: &Value) -> Vec<u8> {
     let text = |key: &str| value[key].as_str().unwrap_or_default();
     object(text("apiVersion"), text("kind"), value)
 }
 
-/// An object that the cache has.
+/// Encodes a cached object.
 pub(super) fn stored(stored: &Stored) -> Vec<u8> {
     let type_meta = &stored.type_meta;
     object(&type_meta.api_version, &type_meta.kind, &mut deep::deserializer(&stored.body))
 }
 
-/// A PartialObjectMetadata of which this is the JSON.
+/// Encodes a PartialObjectMetadata from its JSON.
 pub(super) fn partial(json: &[u8], version: &str) -> Vec<u8> {
     let api_version = format!("meta.k8s.io/{version}");
     object(&api_version, "PartialObjectMetadata", &mut deep::deserializer(json))
 }
 
-/// An object of a type that is named. Negotiation offers protobuf for none that has no type here.
+/// Encodes an object of the named type. Negotiation offers protobuf only for types known here.
 fn object<'de>(api_version: &str, kind: &str, from: impl Deserializer<'de>) -> Vec<u8> {
     let known = Registry::builtin();
     let Some(ty) = known.type_of(api_version, kind) else { return Vec::new() };
@@ -61,7 +61,7 @@ pub(super) fn metadata_list(answer: &ListAnswer, version: &str) -> Vec<u8> {
     })
 }
 
-/// A list of these items, each a message that `put` writes.
+/// Encodes a list of these items; `put` writes the message of each.
 fn listed(
     api_version: &str,
     kind: &str,
@@ -79,7 +79,7 @@ fn listed(
         writer.part(head.proto_number, |writer| writer.message(schema, head.ty, &metadata));
     };
     body(api_version, kind, |writer| {
-        // In the list of metadata of v1beta1, the head is behind the items.
+        // In the v1beta1 metadata list, the list metadata comes after the items.
         let is_first = head.proto_number < several.proto_number;
         if is_first {
             put_head(writer);
@@ -93,7 +93,7 @@ fn listed(
     })
 }
 
-/// An event of a watch: its length, and a `WatchEvent` with an object that is encoded already.
+/// Encodes a watch event: its length, then a `WatchEvent` that wraps an already encoded object.
 pub(super) fn event(name: &str, object: &[u8], out: &mut Vec<u8>) {
     let mut writer = Writer::default();
     writer.bytes(1, name.as_bytes());

@@ -15,19 +15,19 @@ use crate::contract::{Credentials, Request, RequestInfo};
 use crate::input::options::flag;
 use crate::pipeline::Engine;
 
-/// How large a body may be.
+/// The maximum body size.
 const MAX_BODY: usize = 3 << 20;
 
-/// How large a head may be: what actix takes over HTTP/1.1.
+/// The maximum size of the request head: actix's limit for HTTP/1.1.
 const MAX_HEAD: usize = 128 << 10;
 
-/// Whether a head is too large to be looked at, counted as in RFC 9113, 6.5.2. Over HTTP/2 a few bytes can repeat a header until
-/// there are megabytes of it, which would be copied, answered and audited.
+/// Whether the request head is too large, measured as in RFC 9113, 6.5.2. In HTTP/2 a few bytes can repeat a header to
+/// megabytes, which would then be copied, returned and audited.
 pub(super) fn is_too_large(http: &HttpRequest) -> bool {
     http.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum::<usize>() > MAX_HEAD
 }
 
-/// Everything but the body.
+/// Parses the request without its body.
 pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
     let headers = http.headers();
     let query: Vec<(String, String)> =
@@ -50,14 +50,14 @@ pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
     let watching = flag(&request, "watch").unwrap_or(false);
     let pinned = request.pinned_name();
     request.info = RequestInfo::parse(http.method().as_str(), &path, watching, pinned.as_deref());
-    // A proxy's backend may be asked what no object is.
+    // A proxy's backend may support methods that objects do not.
     if *http.method() == Method::HEAD && request.info.is_resource && request.info.subresource != "proxy" {
         request.info.verb = "head".to_owned();
     }
     request
 }
 
-/// The body, if it is not too large.
+/// Reads the body, unless it is too large.
 pub(super) async fn read_body(http: &HttpRequest, payload: &mut Payload) -> Result<Bytes, Status> {
     let too_large = || Status::request_entity_too_large(format!("limit is {MAX_BODY}"));
     let announced =

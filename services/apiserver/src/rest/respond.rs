@@ -20,15 +20,16 @@ use crate::contract::{Body, Context, RawAnswer, Request};
 use crate::pipeline::limit::TOO_MANY;
 use crate::pipeline::{Answer, Served};
 
-/// Smaller answers are not worth compressing.
+/// Smaller responses are not worth compressing.
 const COMPRESSED_FROM: usize = 128 << 10;
-/// Whose part of the server the request used: UIDs, because names would tell more than everybody should know.
+/// The headers that identify the request's FlowSchema and priority level. They hold UIDs, because names would reveal
+/// too much.
 const FLOW_SCHEMA: &str = "X-Kubernetes-PF-FlowSchema-UID";
 const PRIORITY_LEVEL: &str = "X-Kubernetes-PF-PriorityLevel-UID";
-/// Whoever may read an object learns here which trace it belongs to, as a `traceparent`.
+/// The header that gives an object's readers its trace, as a `traceparent`.
 const INTENT: &str = "trireme-intent";
 
-/// Writes what the pipeline served.
+/// Writes the pipeline's result as an HTTP response.
 pub(super) fn respond(served: Served, request: &Request, style: Style, gzip: bool) -> HttpResponse {
     let Served { context, outcome } = served;
     match outcome {
@@ -61,7 +62,7 @@ pub(super) fn respond(served: Served, request: &Request, style: Style, gzip: boo
     }
 }
 
-/// The same for who asked for a WebSocket: what streams goes over it.
+/// Responds to a WebSocket request. Streamed responses are sent over the socket.
 pub(super) fn over_websocket(
     served: Served,
     request: &Request,
@@ -74,14 +75,14 @@ pub(super) fn over_websocket(
         Ok(Answer::Watch(watcher)) => socket.send(payload, stream::messages(*watcher, style, context)),
         Ok(Answer::Raw(RawAnswer { code: 200, body: Body::Stream(log), .. })) => {
             let pieces = tokio_stream::StreamExt::map_while(log, Result::ok);
-            // Kubernetes begins with an empty message, which says that the stream stands.
+            // Kubernetes first sends an empty message to signal that the stream is established.
             socket.send(payload, futures::stream::iter([Bytes::new()]).chain(pieces))
         }
         outcome => respond(Served { context, outcome }, request, style, false),
     }
 }
 
-/// Writes a refusal.
+/// Writes an error response.
 pub(super) fn refused(context: &Context, request: &Request, refusal: &Status, style: &Style) -> HttpResponse {
     let outside = !request.info.path.starts_with("/api");
     if refusal.code == 404 && outside && !request.info.is_resource {
@@ -125,7 +126,7 @@ fn raw(context: &Context, answer: RawAnswer, gzip: bool) -> HttpResponse {
     }
 }
 
-/// The head that every answer has.
+/// Starts a response with the common headers.
 pub(super) fn start(context: &Context, code: u16) -> HttpResponseBuilder {
     let mut response = HttpResponse::build(StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR));
     response.insert_header(("Audit-Id", context.audit_id.clone()));
@@ -153,7 +154,7 @@ fn bytes(response: HttpResponseBuilder, content_type: &str, body: impl Into<Byte
     send(response, content_type, body.len(), std::iter::once(body), gzip)
 }
 
-/// Answers with pieces that are so long together.
+/// Responds with chunks of a known total length.
 fn send(
     mut response: HttpResponseBuilder,
     content_type: &str,

@@ -30,11 +30,11 @@ use crate::contract::{Context, Request, UserInfo};
 use crate::pipeline::{Engine, PANICKED, Served};
 use crate::tables::IncludeObject;
 
-/// Passes requests on: streams to a Pod (exec, attach, port-forward, proxy), and what another API server answers.
+/// Proxies requests: streams to a Pod (exec, attach, port-forward, proxy), and requests for aggregated API servers.
 pub(crate) trait Connect: Send + Sync {
-    /// Whether the request is one of these.
+    /// Whether it handles this request.
     fn wants(&self, request: &Request) -> bool;
-    /// Answers it. The caller is known and may do it.
+    /// Handles a request that has been authenticated and authorized.
     fn connect(
         &self,
         context: Arc<Context>,
@@ -43,17 +43,17 @@ pub(crate) trait Connect: Send + Sync {
     ) -> LocalBoxFuture<'static, HttpResponse>;
 }
 
-/// The door.
+/// The REST listener.
 pub(crate) struct Listener {
-    /// Where it is.
+    /// The listen address.
     pub(crate) address: SocketAddr,
-    /// To stop it.
+    /// The handle that stops it.
     pub(crate) handle: ServerHandle,
     /// Runs until it is stopped.
     pub(crate) running: LocalBoxFuture<'static, std::io::Result<()>>,
 }
 
-/// Who is at the other end of a connection.
+/// The peer of a connection.
 pub(super) struct Peer {
     pub(super) address: Option<SocketAddr>,
     pub(super) certificates: Arc<[CertificateDer<'static>]>,
@@ -69,7 +69,7 @@ struct State {
 // === impl Door ===
 
 impl Listener {
-    /// Opens the door, with so many threads behind it. It listens when this returns.
+    /// Starts the listener with the given number of worker threads. It is listening when this returns.
     pub(crate) fn open(
         engine: Engine,
         connect: Option<Arc<dyn Connect>>,
@@ -144,7 +144,7 @@ async fn answer(state: &State, http: HttpRequest, payload: Payload, mut head: Re
 
 enum Outcome {
     Answered(HttpResponse),
-    /// With what is left of the request's body.
+    /// Includes the unread rest of the request's body.
     Served(Box<(Served, Request, Style, Payload)>),
 }
 
@@ -154,7 +154,7 @@ async fn serve(state: &State, http: HttpRequest, mut payload: Payload, mut reque
         Outcome::Served(Box::new((served, request, style, payload)))
     };
     let (mut style, refusal) = negotiate(&state.engine, &request);
-    // What comes back is not ours: any form may be asked for.
+    // The response comes from another server, so any media type may be requested.
     if let Some(connect) = state.connect.as_ref().filter(|connect| connect.wants(&request)) {
         return match state.engine.admit(&request).await {
             Ok(admitted) => {
@@ -187,16 +187,17 @@ async fn serve(state: &State, http: HttpRequest, mut payload: Payload, mut reque
     }
 }
 
-/// Whether anybody looks at what comes with a request. Bodies that nobody looks at are not read.
+/// Whether the request's body is used. Unused bodies are not read.
 fn takes_body(request: &Request) -> bool {
     let info = &request.info;
     info.is_resource && matches!(info.verb.as_str(), "create" | "update" | "patch" | "delete" | "deletecollection")
 }
 
-/// How the request is answered and how it is refused; and the refusal, if there is no answer that the client takes.
+/// Negotiates the forms of the response and of errors. Also returns an error if the client accepts no form of the
+/// response.
 fn negotiate(engine: &Engine, request: &Request) -> (Style, Option<Status>) {
     let info = &request.info;
-    // Whoever takes no refusal gets it as text for people.
+    // A client that accepts no error format gets pretty-printed text.
     let mut refusal = accept::plain(&request.accept).unwrap_or(Form { pretty: true, ..Form::default() });
     refusal.pretty |= wants_pretty(request);
     let style = |form: Form| Style { form, refusal: refusal.clone(), ..style(Form::default()) };
@@ -207,7 +208,7 @@ fn negotiate(engine: &Engine, request: &Request) -> (Style, Option<Status>) {
         Some(_) => Objects::Custom,
         None => Objects::Builtin {
             streams: matches!(info.verb.as_str(), "list" | "watch"),
-            // What is only answered has none, whether it is a kind or what is asked of an object.
+            // Kinds and subresources that are never stored have no Table.
             tables: (!kind.storage.is_empty() || kind.verbs.iter().any(|verb| verb == "list"))
                 && !matches!(info.subresource.as_str(), "binding" | "eviction" | "token"),
         },
@@ -224,16 +225,16 @@ fn style(form: Form) -> Style {
     Style { refusal: form.clone(), form, include: IncludeObject::default(), now: jiff::Timestamp::now() }
 }
 
-/// People get line breaks: those who ask for them, and those who come with a browser or curl.
+/// Whether to pretty-print: on request, and for browsers and curl.
 fn wants_pretty(request: &Request) -> bool {
     match request.param("pretty").unwrap_or_default() {
         "" => ["curl", "Wget", "Mozilla/5.0"].iter().any(|name| request.user_agent.starts_with(name)),
-        // As Go's `strconv.ParseBool`; what is neither is no.
+        // Like Go's `strconv.ParseBool`; an invalid value is false.
         value => matches!(value, "1" | "t" | "T" | "true" | "TRUE" | "True"),
     }
 }
 
-/// By its name alone, as upstream: who grades it may as well want none of it (`gzip;q=0`).
+/// Matches only the bare name, as upstream does: a quality value could be a refusal (`gzip;q=0`).
 fn accepts_gzip(http: &HttpRequest) -> bool {
     let header = http.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
     header.split(',').any(|coding| coding.trim() == "gzip")
@@ -243,7 +244,7 @@ fn accepts_gzip(http: &HttpRequest) -> bool {
 mod tests {
     use super::*;
 
-    /// As upstream's `ContentEncodingSupported`.
+    /// Like upstream's `ContentEncodingSupported`.
     #[test]
     fn who_refuses_gzip_gets_none() {
         for (asked, is_taken) in [("gzip", true), ("br, gzip", true), ("gzip;q=0", false), ("identity", false)] {
@@ -252,7 +253,7 @@ mod tests {
         }
     }
 
-    /// As upstream's `isPrettyPrint`.
+    /// Like upstream's `isPrettyPrint`.
     #[test]
     fn people_get_line_breaks() {
         for (asked, program, pretty) in [

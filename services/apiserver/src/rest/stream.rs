@@ -17,10 +17,10 @@ use crate::cache::Change;
 use crate::contract::Context;
 use crate::pipeline::{ObjectBody, WatchItem, Watcher};
 
-/// Lines that are ready at once are sent together, up to this.
+/// Lines that are ready together are sent in one chunk, up to this size.
 const CHUNK: usize = 64 << 10;
 
-/// Answers with the events of a watch, as long as it stands.
+/// Streams a watch's events until it ends.
 pub(super) fn respond(
     mut response: HttpResponseBuilder,
     mut watcher: Watcher,
@@ -36,7 +36,7 @@ pub(super) fn respond(
         let _context = context;
         let mut first = true;
         while let Some(item) = watcher.next().await {
-            // Mostly there is one, and it is sent without a copy.
+            // Usually there is only one event, which is sent without a copy.
             let begin = line(&watcher, &item, &style, &mut first);
             let mut more = Vec::new();
             while begin.len() + more.len() < CHUNK {
@@ -50,7 +50,7 @@ pub(super) fn respond(
     response.content_type(content_type).streaming(events)
 }
 
-/// The events of a watch one by one, for a transport that tells them apart itself.
+/// Yields a watch's events one by one, for a transport that has its own framing.
 pub(super) fn messages(mut watcher: Watcher, style: Style, context: Context) -> impl Stream<Item = Bytes> {
     let length = if style.form.format == Format::Protobuf { size_of::<u32>() } else { 0 };
     stream! {
@@ -65,7 +65,7 @@ pub(super) fn messages(mut watcher: Watcher, style: Style, context: Context) -> 
     }
 }
 
-/// What is sent for one item. Who asked for an event in the same way gets the same bytes.
+/// Encodes one item. Watchers that requested the same form share the bytes.
 fn line(watcher: &Watcher, item: &WatchItem, style: &Style, first: &mut bool) -> Bytes {
     let mut encode = || {
         let mut out = Vec::new();
@@ -109,7 +109,8 @@ fn event(watcher: &Watcher, item: &WatchItem, style: &Style, first: &mut bool, o
     out.extend_from_slice(b"}\n");
 }
 
-/// An empty object at a revision. In a Table it is a row like any other, by which clients see the end of the initial events.
+/// An empty object at a revision. In a Table it is an ordinary row, by which clients detect the end of the initial
+/// events.
 fn bookmark(kind: &Kind, revision: i64, initial: bool) -> ObjectBody {
     let mut object = zero::zero(&kind.schema, kind.ty);
     object["kind"] = json!(kind.kind);

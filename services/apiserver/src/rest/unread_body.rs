@@ -7,16 +7,16 @@ use actix_web::HttpResponse;
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use bytes::Bytes;
 
-/// An answer's body, and what nobody read of the request's.
+/// A response body, and the unread rest of the request's body.
 ///
-/// The server waits without end for the rest of a chunked body that was dropped, to use the connection again. One that is
-/// still held when the answer is out closes it.
+/// If a chunked request body is dropped, the server waits indefinitely for the rest of it so that it can reuse the
+/// connection. If the body is still held when the response completes, the server closes the connection.
 struct Held<R> {
     body: BoxBody,
     _rest: R,
 }
 
-/// The answer, which ends the connection if the request's body has not ended by then.
+/// Wraps a response so that it closes the connection if the request's body has not ended by then.
 pub(crate) fn held<R: Unpin + 'static>(response: HttpResponse, rest: R) -> HttpResponse {
     response.map_body(|_, body| BoxBody::new(Held { body, _rest: rest }))
 }

@@ -15,11 +15,11 @@ use super::accept::Format;
 use crate::auth::websocket::is_token;
 use crate::contract::RequestInfo;
 
-/// The protocols of a log: its bytes as they are, or as text.
+/// The subprotocols for logs: raw bytes, or text.
 const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
 
-/// What is agreed on with a client that asks for a WebSocket.
+/// The settings negotiated with a WebSocket client.
 pub(super) struct Terms {
     http: HttpRequest,
     protocol: Option<HeaderValue>,
@@ -37,10 +37,11 @@ enum Framing {
 // === impl Terms ===
 
 impl Terms {
-    /// None if no WebSocket is asked for, or none carries such an answer.
+    /// Returns `None` if no WebSocket is requested, or this response cannot be sent over one.
     ///
     /// # Errors
-    /// Those of kube-apiserver's handshake: a watch needs an `Origin` and at most one protocol, a log a protocol that is known.
+    /// The same as kube-apiserver's handshake: a watch needs an `Origin` and at most one protocol, and a log needs a
+    /// known protocol.
     pub(super) fn of(http: &HttpRequest, info: &RequestInfo, format: Format) -> Result<Option<Self>, Status> {
         let is_watch = info.verb == "watch";
         if !(is_watch || info.subresource == "log") || Upgrade::asked(http) != Some(Upgrade::WebSocket) {
@@ -54,7 +55,7 @@ impl Terms {
         Ok(Some(Self { http: http.clone(), protocol, framing }))
     }
 
-    /// Switches protocols and sends the messages, until they end or the client leaves.
+    /// Switches protocols and sends the messages, until they end or the client disconnects.
     pub(super) fn send(self, payload: Payload, messages: impl Stream<Item = Bytes> + 'static) -> HttpResponse {
         let (mut response, session, said) = match actix_ws::handle(&self.http, payload) {
             Ok(socket) => socket,

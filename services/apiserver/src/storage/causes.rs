@@ -4,7 +4,7 @@ use trireme_proto::resources::v1 as resources;
 use trireme_proto::store::v1 as store;
 use trireme_telemetry::{Cause, TraceParent};
 
-/// As the store gives it back; None when it knows none.
+/// Converts a cause from the store's form. Returns `None` if the store has none.
 pub(crate) fn from_store(cause: &store::Cause) -> Option<Cause> {
     let read = Cause {
         cause: TraceParent::parse(&cause.cause),
@@ -16,7 +16,8 @@ pub(crate) fn from_store(cause: &store::Cause) -> Option<Cause> {
     (!read.is_empty()).then_some(read)
 }
 
-/// As the store takes it. A write without a trace has its time, `now`, all the same: by that its writer knows it again.
+/// Converts a cause to the store's form. An untraced write still carries its time, `now`, by which its writer
+/// recognizes it.
 pub(crate) fn to_store(cause: Option<Cause>, fence: Option<&resources::Fence>, now: i64) -> store::Cause {
     let text = |parent: Option<TraceParent>| parent.map(|p| p.to_string()).unwrap_or_default();
     let cause = cause.unwrap_or(Cause { cause_time: now, ..Cause::default() });
@@ -36,7 +37,7 @@ pub(crate) fn to_store(cause: Option<Cause>, fence: Option<&resources::Fence>, n
     }
 }
 
-/// As the gRPC door hands it on.
+/// Converts a cause to the gRPC endpoint's form.
 pub(crate) fn to_door(cause: &Cause) -> resources::Cause {
     let text = |parent: Option<TraceParent>| parent.map(|p| p.to_string()).unwrap_or_default();
     resources::Cause {

@@ -26,16 +26,16 @@ use trireme_telemetry::grpc::{ClientTrace, ClientTraceService};
 use crate::config::Config;
 use crate::error::{Error, TOO_LARGE};
 
-/// How long one member may keep a call before another one is asked.
+/// The timeout of a call to one member, after which another is tried.
 const ATTEMPT: Duration = Duration::from_secs(5);
-/// How long a connection may take to be there, TLS included: the kernel takes connections for a process that is stopped.
+/// The connection timeout. It includes TLS, because the kernel accepts connections for a stopped process.
 const CONNECT: Duration = Duration::from_secs(1);
-/// After so long a silence of a member it is asked whether it is there, and has as long for an answer. Whoever waits for a
-/// member that fell silent waits no longer than for one that died to be replaced.
+/// The keepalive interval and timeout. Detecting an unresponsive member takes no longer than replacing one that
+/// crashed.
 const SILENCE: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
-/// How many keys a page of a long read has.
+/// The number of keys per page of a long read.
 const PAGE: i64 = 1000;
 
 type Transport = ClientTraceService<Channel>;
@@ -43,17 +43,17 @@ type Transport = ClientTraceService<Channel>;
 /// One member's services.
 #[derive(Clone)]
 pub(crate) struct Member {
-    /// Keys.
+    /// The KV service.
     pub(crate) kv: KvClient<Transport>,
-    /// Watches.
+    /// The Watch service.
     pub(crate) watch: WatchClient<Transport>,
-    /// Leases.
+    /// The Lease service.
     pub(crate) lease: LeaseClient<Transport>,
-    /// What our store offers beyond etcd's API.
+    /// The Trireme-specific extensions to etcd's API.
     pub(crate) store: StoreClient<Transport>,
 }
 
-/// The store. Cheap to clone.
+/// A client of the store. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Client {
     members: Arc<[Member]>,
@@ -61,30 +61,30 @@ pub(crate) struct Client {
     cluster: Arc<AtomicU64>,
 }
 
-/// An answer, and whether an earlier attempt of the same call may have been carried out without our knowing.
+/// A response, and whether an earlier attempt of the call may have taken effect unnoticed.
 #[derive(Debug)]
 pub(crate) struct Answered<T> {
-    /// The answer.
+    /// The response.
     pub(crate) answer: T,
-    /// Whether an earlier attempt ended without an answer.
+    /// Whether an earlier attempt ended without a response.
     pub(crate) repeated: bool,
 }
 
-/// What of the keys of a prefix to read.
+/// Which keys under a prefix to read.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Page<'a> {
-    /// The first key is the one behind this; the prefix itself when empty.
+    /// Start after this key, or at the prefix itself if it is empty.
     pub(crate) after: &'a str,
-    /// How many; 0 is all.
+    /// The maximum number of keys; 0 is unlimited.
     pub(crate) limit: i64,
-    /// At which revision; 0 is the newest.
+    /// The revision to read at; 0 is the latest.
     pub(crate) revision: i64,
 }
 
 // === impl Client ===
 
 impl Client {
-    /// A client of the members that the flags name. Connections are made when they are first needed.
+    /// Creates a client for the members that the flags specify. It connects lazily.
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let tls = tls(config)?;
         let mut members = Vec::new();
@@ -105,7 +105,7 @@ impl Client {
             connector.enforce_http(false);
             connector.set_nodelay(true);
             connector.set_keepalive(Some(Duration::from_secs(10)));
-            // A connector of our own, as only with one the time limit is for TLS too.
+            // The timeout covers TLS only with a custom connector.
             members.push(Member::new(endpoint.connect_with_connector_lazy(connector)));
         }
         if members.is_empty() {
@@ -114,23 +114,23 @@ impl Client {
         Ok(Self { members: members.into(), current: Arc::default(), cluster: Arc::default() })
     }
 
-    /// The member that answered last.
+    /// The member that responded last.
     pub(crate) fn member(&self) -> Member {
         self.members[self.current.load(Ordering::Relaxed) % self.members.len()].clone()
     }
 
-    /// Turns to another member, unless someone else has done so since `from` was in use.
+    /// Switches to another member, unless another caller has already switched from `from`.
     fn turn(&self, from: usize) {
         let next = (from + 1) % self.members.len();
         let _ = self.current.compare_exchange(from, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// Gives the current member up, so that the next call goes to another one.
+    /// Abandons the current member, so that the next call goes to another.
     pub(crate) fn give_up(&self) {
         self.turn(self.current.load(Ordering::Relaxed));
     }
 
-    /// Calls until one member answers or the deadline passes. The call may reach the store more than once.
+    /// Retries until a member responds or the deadline passes. The call may reach the store more than once.
     pub(crate) async fn call<T, F>(&self, deadline: Instant, op: impl Fn(Member) -> F) -> Result<Answered<T>, Error>
     where
         F: Future<Output = Result<Response<T>, tonic::Status>>,
@@ -170,7 +170,7 @@ impl Client {
         Ok((answer.kvs.pop(), revision(&answer)))
     }
 
-    /// One Range.
+    /// Sends one Range request.
     pub(crate) async fn range(&self, request: RangeRequest, deadline: Instant) -> Result<RangeResponse, Error> {
         let answered = self
             .call(deadline, |mut member| {
@@ -201,7 +201,7 @@ impl Client {
         self.cluster.load(Ordering::Relaxed)
     }
 
-    /// A part of the keys that begin with `prefix`, in order, and whether there are more.
+    /// Reads one page of the keys under `prefix`, in order. The response says whether there are more.
     pub(crate) async fn page(&self, prefix: &str, page: Page<'_>, deadline: Instant) -> Result<RangeResponse, Error> {
         let start = if page.after.is_empty() { prefix.to_owned() } else { format!("{}\0", page.after) };
         let request = RangeRequest {
@@ -214,7 +214,7 @@ impl Client {
         self.range(request, deadline).await
     }
 
-    /// Every key that begins with `prefix`, all at one revision, given in pages to `each`. Answers that revision.
+    /// Reads every key under `prefix` at a single revision, passing each page to `each`. Returns that revision.
     pub(crate) async fn scan(
         &self,
         prefix: &str,
@@ -258,12 +258,12 @@ impl Member {
     }
 }
 
-/// The revision an answer was given at.
+/// The revision of a response.
 pub(crate) fn revision(answer: &RangeResponse) -> i64 {
     answer.header.as_ref().map_or(0, |header| header.revision)
 }
 
-/// The first key behind all keys that begin with `prefix`.
+/// The first key after all keys that start with `prefix`.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -275,17 +275,18 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     vec![0]
 }
 
-/// Whether another member, or the same one later, may answer.
+/// Whether a retry, on another member or later on the same one, may succeed.
 pub(crate) fn transient(status: &tonic::Status) -> bool {
     match status.code() {
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Aborted => true,
-        // A connection that broke under the call.
+        // The connection broke during the call.
         Code::Unknown | Code::Internal => std::error::Error::source(status).is_some(),
         _ => false,
     }
 }
 
-/// Whether the member itself is well: the leader was replaced under its call. The next member may be that leader.
+/// Whether the member itself is healthy, and the call failed because the leader changed. The next member may be that
+/// leader.
 fn is_well(status: &tonic::Status) -> bool {
     matches!(
         status.message(),
@@ -335,7 +336,7 @@ mod tests {
         assert_eq!(prefix_end(b""), b"\0");
     }
 
-    /// A member whose process is stopped: its kernel takes connections, and nobody reads.
+    /// Simulates a member whose process is stopped: the kernel accepts connections, but nothing reads them.
     async fn silent(scheme: &str) -> (tokio::net::TcpListener, Client) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());

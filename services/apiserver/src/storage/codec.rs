@@ -20,41 +20,41 @@ use super::printed::Printed;
 use crate::contract::{Pairs, Stored, TypeMeta};
 use crate::error::{Error, ValueError};
 
-/// How the body of every [`Stored`] begins: its revision follows.
+/// The prefix of every [`Stored`] body, which the revision follows.
 const BEGINNING: &str = r#"{"metadata":{"resourceVersion":""#;
 
-/// Makes `Stored`s of one kind.
+/// Builds `Stored` objects of one kind.
 #[derive(Debug, Clone)]
 pub(crate) struct Codec {
-    /// The kind in the version that is stored.
+    /// The kind in its storage version.
     pub(crate) kind: Arc<Kind>,
-    /// A custom resource in every version of its definition.
+    /// For a custom resource, the kind in every version of its CRD.
     pub(crate) versions: Arc<[Arc<Kind>]>,
     type_meta: Arc<TypeMeta>,
-    /// Of the versions that were stored before, if their objects stay what they are until somebody converts them.
+    /// The codecs of earlier storage versions, if their objects keep that version until they are converted.
     older: Arc<[Codec]>,
 }
 
 // === impl Codec ===
 
 impl Codec {
-    /// A codec of a kind in its stored version.
+    /// Creates the codec for a kind in its storage version.
     pub(crate) fn new(kind: Arc<Kind>) -> Self {
         let type_meta = TypeMeta { api_version: kind.api_version(), kind: kind.kind.clone() };
         Self { kind, versions: Arc::default(), type_meta: Arc::new(type_meta), older: Arc::default() }
     }
 
-    /// A codec of what a definition defines.
+    /// Creates the codec for a CRD's kind.
     pub(crate) fn of(defined: &Defined) -> Self {
         let Defined { stored, versions, .. } = defined;
-        // Where no webhook converts, each object is read as if it were of the stored version.
+        // Without a conversion webhook, every object is read as the storage version.
         let by_webhook = stored.custom.as_ref().is_some_and(|custom| custom.conversion.is_some());
         let older = versions.iter().filter(|kind| by_webhook && kind.version != stored.version);
         let older = older.cloned().map(Self::new).collect();
         Self { versions: versions.as_slice().into(), older, ..Self::new(stored.clone()) }
     }
 
-    /// From an opened value of the store.
+    /// Decodes a decrypted store value.
     pub(crate) fn read(
         &self,
         key: &str,
@@ -67,7 +67,7 @@ impl Codec {
         } else if !deep::can_be_kept(value) {
             Err(ValueError::TooDeep)
         } else if self.kind.custom.is_some() || may_lack_defaults(value) {
-            // Its definition, or the defaults of its kind, may have changed since.
+            // Its CRD or its kind's defaults may have changed since it was written.
             deep::from_slice(value).map_err(ValueError::from).and_then(|object| {
                 let codec = self.version_of(&object);
                 let object = codec.complete(object)?;
@@ -86,7 +86,7 @@ impl Codec {
         self.older.iter().find(|codec| object["apiVersion"] == *codec.type_meta.api_version).unwrap_or(self)
     }
 
-    /// A value that a stock API server wrote.
+    /// Decodes a value written by an upstream API server.
     fn read_protobuf(&self, value: &[u8]) -> Result<Value, ValueError> {
         let kind = &self.kind;
         let unknown = protobuf::open(value)?;
@@ -96,7 +96,7 @@ impl Codec {
         self.complete(protobuf::decode(&kind.schema, kind.ty, unknown.raw)?)
     }
 
-    /// An object with its defaults, and without what its kind does not know.
+    /// Applies defaults to an object and prunes its unknown fields.
     fn complete(&self, object: Value) -> Result<Value, ValueError> {
         let kind = &self.kind;
         let (mut object, _) =
@@ -105,21 +105,21 @@ impl Codec {
         Ok(object)
     }
 
-    /// From an object of ours.
+    /// Builds a `Stored` from an already decoded object.
     pub(crate) fn make(&self, key: &str, object: &Value, revision: i64, cause: Option<Arc<Cause>>) -> Stored {
         self.known(key, object, &Printed::of(object), revision, cause)
     }
 
-    /// The value that is stored for an object; and the object as it will be read from there, but for its revision and its
-    /// cause. None of a kind that a definition describes: that says anew at every read what the object is. `worded` is a member
-    /// whose text is given.
+    /// Returns the value to store for an object, and the object as it will be read back, without its revision and
+    /// cause. The latter is `None` for a custom resource, because its CRD is applied again on every read. `worded` is a
+    /// member that is already serialized.
     pub(crate) fn write(&self, key: &str, object: &Value, worded: Option<(&str, &str)>) -> (Bytes, Option<Stored>) {
         let printed = Printed::worded(object, worded);
         let stored = self.kind.custom.is_none().then(|| self.known(key, object, &printed, 0, None));
         (printed.into_value(), stored)
     }
 
-    /// From an object that is there as a tree and as a text.
+    /// Builds a `Stored` from an object that is available both parsed and serialized.
     fn known(
         &self,
         key: &str,
@@ -144,7 +144,7 @@ impl Codec {
         Ok(self.assemble(key, &metadata, &parts, fields, revision, cause))
     }
 
-    /// What selectors can ask for.
+    /// Extracts the selectable fields.
     fn fields(&self, object: &Value) -> Pairs {
         let hooks = &self.kind.hooks;
         let names = hooks.selectable_field_names().into_iter();
@@ -187,7 +187,7 @@ fn may_lack_defaults(value: &[u8]) -> bool {
     std::str::from_utf8(value).is_ok_and(|text| MARKERS.iter().any(|marker| text.contains(marker)))
 }
 
-/// The same content as of another revision: of a deletion, the last version at the revision at which it was deleted.
+/// Returns the same content at another revision, such as an object's last version at the revision of its deletion.
 pub(crate) fn at_revision(last: &Stored, revision: i64, cause: Option<Arc<Cause>>) -> Stored {
     let (before, now) = (last.revision.to_string(), revision.to_string());
     let rest = last.body.get(BEGINNING.len() + before.len()..).unwrap_or_default();
@@ -197,7 +197,7 @@ pub(crate) fn at_revision(last: &Stored, revision: i64, cause: Option<Arc<Cause>
     Stored { revision, cause, body, managers, ..last.clone() }
 }
 
-/// The body of a [`Stored`], and where the managed fields are in it: they are the last of the metadata.
+/// Returns the body of a [`Stored`] and the range of its managed fields, which come last in the metadata.
 pub(super) fn print(metadata: &Parts<'_>, revision: i64, parts: &Parts<'_>) -> (Bytes, Range<usize>) {
     let mut body = Vec::with_capacity(BEGINNING.len() + parts.length() + 24);
     body.extend_from_slice(BEGINNING.as_bytes());
@@ -220,7 +220,7 @@ pub(super) fn print(metadata: &Parts<'_>, revision: i64, parts: &Parts<'_>) -> (
     (body.into(), managed)
 }
 
-/// Appends a member of an object that has one already.
+/// Appends a member to a non-empty object.
 pub(super) fn push(body: &mut Vec<u8>, name: &str, value: &str) {
     body.push(b',');
     body.extend_from_slice(Value::from(name).to_string().as_bytes());
@@ -228,7 +228,7 @@ pub(super) fn push(body: &mut Vec<u8>, name: &str, value: &str) {
     body.extend_from_slice(value.as_bytes());
 }
 
-/// The value that is stored for an object: without the version that the store gives it.
+/// Returns the value to store for an object. It omits the resourceVersion, which the store assigns.
 pub(crate) fn value(object: &Value) -> Bytes {
     Printed::of(object).into_value()
 }
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(bare.encode(), bare.encode_metadata());
     }
 
-    /// What is made of an object beforehand is what is read when it is there.
+    /// The object prepared before a write equals the one decoded afterwards.
     #[test]
     fn a_written_object_is_read_as_foreseen() {
         let kind = Registry::builtin().by_resource("", "v1", "pods").unwrap();
@@ -304,7 +304,7 @@ mod tests {
         assert_eq!(read.value()["data"], object["data"]);
     }
 
-    /// `status.successful` is what Kubernetes calls another field of a Job.
+    /// `status.successful` is Kubernetes' selector name for a different Job field.
     #[test]
     fn a_job_is_selected_by_how_many_pods_succeeded() {
         let kind = Registry::builtin().by_resource("batch", "v1", "jobs").unwrap();
@@ -313,11 +313,11 @@ mod tests {
         assert_eq!(read.field("status.successful"), "3");
     }
 
-    /// A kind may look elsewhere than under the name of a field; then that has to be read too.
+    /// A kind may read a selectable field from a path other than its name, so that path must be decoded too.
     #[test]
     fn selectable_fields_are_what_the_whole_object_says() {
         let kinds = Registry::builtin().iter().filter(|kind| !kind.hooks.selectable_field_names().is_empty());
-        // A field of another type is as if it were not there.
+        // A field of the wrong type counts as absent.
         for (kind, set) in kinds.flat_map(|kind| [json!("x"), json!(7), json!(true)].map(|set| (kind, set))) {
             let mut object = json!({"metadata": {"name": "a"}});
             for path in kind.hooks.selectable_field_paths() {

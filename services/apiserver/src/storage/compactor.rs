@@ -19,7 +19,7 @@ use crate::error::Error;
 pub(crate) const KEY: &str = "compact_rev_key";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Compacts for ever.
+/// Runs the compaction loop forever.
 pub(crate) async fn run(client: Client, interval: Duration) {
     if interval.is_zero() {
         return;
@@ -34,14 +34,14 @@ pub(crate) async fn run(client: Client, interval: Duration) {
     }
 }
 
-/// The revision compacted last, as the key tells it.
+/// Returns the last compacted revision, as recorded in the key.
 pub(crate) async fn compacted(client: &Client, deadline: Instant) -> Result<i64, Error> {
     let (kv, _) = client.get(KEY, deadline).await?;
     Ok(kv.and_then(|kv| std::str::from_utf8(&kv.value).ok()?.parse().ok()).unwrap_or(0))
 }
 
-/// One round: raises the version from `version`, and compacts to `revision` where nobody else has. Answers the version
-/// and the store's revision for the next round.
+/// Runs one round: increments the key's version from `version`, and compacts to `revision` unless another server
+/// already has. Returns the version and the store's revision for the next round.
 async fn round(client: &Client, version: i64, revision: i64) -> Result<(i64, i64), Error> {
     let request = TxnRequest {
         compare: vec![Compare {

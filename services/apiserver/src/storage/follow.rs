@@ -15,40 +15,41 @@ use trireme_proto::mvccpb::{Event, KeyValue};
 use super::{Client, compactor};
 use crate::error::Error;
 
-/// How many revisions before the newest the list begins, so that watchers can resume after a restart of this server.
+/// How many revisions before the latest the initial list is taken, so that watchers can resume after this server
+/// restarts.
 const LOOK_BACK: i64 = 4000;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// What the cache is fed.
+/// A message that feeds the cache.
 #[derive(Debug)]
 pub(crate) enum Feed {
-    /// Forget everything: this is the store at `revision`. `target` is the newest revision when it was read; the cache
-    /// is worth serving once it got there.
+    /// Replaces the cache's contents with the store's state at `revision`. `target` was the latest revision at the time
+    /// of the read; the cache may serve once it reaches it.
     Reset {
         /// Every object.
         items: Vec<KeyValue>,
-        /// As of this revision.
+        /// The revision of the list.
         revision: i64,
-        /// What the store was at.
+        /// The store's latest revision at the time.
         target: i64,
     },
     /// One revision.
     Revision {
-        /// Which.
+        /// The revision number.
         revision: i64,
         /// All its events.
         events: Vec<Event>,
     },
-    /// Everything up to this revision has passed.
+    /// Everything up to this revision has been sent.
     Progress(i64),
 }
 
 // === impl Feed ===
 
 impl Feed {
-    /// The values that come with it.
+    /// The values in this message.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Bytes> {
         let (items, events) = match self {
             Self::Reset { items, .. } => (&items[..], &[][..]),
@@ -59,7 +60,7 @@ impl Feed {
     }
 }
 
-/// Feeds for ever from the store's Watch alone. Ends when nobody takes the feed any more.
+/// Feeds the cache from the store's Watch alone, until the receiver is dropped.
 pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) {
     let mut pause = Pause::default();
     let mut seen = None;
@@ -97,7 +98,7 @@ pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) 
     }
 }
 
-/// Ever longer pauses between attempts.
+/// A backoff between attempts.
 pub(super) struct Pause(Duration);
 
 impl Default for Pause {
@@ -113,15 +114,16 @@ impl Pause {
     }
 }
 
-/// A list that the cache was given.
+/// A list that was sent to the cache.
 pub(super) struct Listed {
-    /// As of this revision.
+    /// The revision of the list.
     pub(super) revision: i64,
     /// The newest revision when it was read.
     pub(super) target: i64,
 }
 
-/// Gives the cache everything there is, as it was a while ago, so that what happened since can be told to watchers.
+/// Sends the cache a full list from a slightly earlier revision, so that the changes since then can be replayed to
+/// watchers.
 pub(super) async fn list(client: &Client, root: &str, feed: &mpsc::Sender<Feed>) -> Result<Listed, Error> {
     let compacted = compactor::compacted(client, Instant::now() + TIMEOUT).await?;
     let (_, target) = client.get(compactor::KEY, Instant::now() + TIMEOUT).await?;
@@ -148,7 +150,7 @@ pub(super) enum Versions {
     Both,
 }
 
-/// Gives the cache every revision behind `last` as the store's Watch tells it, up to `until`; `last` moves along.
+/// Sends the cache every revision after `last` from the store's Watch, up to `until`, and advances `last`.
 pub(super) async fn watch(
     client: &Client,
     last: &mut i64,
@@ -201,7 +203,8 @@ pub(super) async fn watch(
     }
 }
 
-/// Gives these steps to the cache. `last` moves only behind what was taken: whoever drops this begins again right there.
+/// Sends these messages to the cache. `last` advances only past delivered ones, so a cancelled caller resumes exactly
+/// there.
 async fn hand_on(steps: Vec<Feed>, last: &mut i64, feed: &mpsc::Sender<Feed>) -> Result<(), Error> {
     for step in steps {
         let reached = match &step {
@@ -240,7 +243,7 @@ pub(super) fn stopped() -> Error {
     Error::Stopped("the watch cache")
 }
 
-/// The key of an event as text; None for keys that are none of ours.
+/// Returns an event's key as text, or `None` if it is not an API server key.
 pub(crate) fn key_of(kv: &KeyValue) -> Option<&str> {
     std::str::from_utf8(&kv.key).ok()
 }
@@ -256,7 +259,7 @@ mod tests {
         let (feed, mut fed) = mpsc::channel(1);
         let step = |revision| Feed::Revision { revision, events: Vec::new() };
         let mut last = 4;
-        // The feed has room for one: the second step waits, and its waiting is given up.
+        // The channel holds one message, so the second send blocks and is cancelled.
         let dropped = hand_on(vec![step(5), step(6), Feed::Progress(7)], &mut last, &feed).now_or_never();
         assert!(dropped.is_none());
         assert_eq!(last, 5);

@@ -12,23 +12,23 @@ use super::Client;
 use super::follow::{self, Feed, Pause, TIMEOUT, stopped};
 use crate::error::Error;
 
-/// What the follower needs.
+/// The follower's dependencies.
 pub(crate) struct Follower {
     /// The store.
     pub(crate) client: Client,
     /// The bus.
     pub(crate) bus: Bus,
-    /// What all keys begin with.
+    /// The prefix of all keys.
     pub(crate) root: String,
-    /// The cache.
+    /// The channel to the cache.
     pub(crate) feed: mpsc::Sender<Feed>,
     /// The newest revision that a reader has to see.
     pub(crate) expected: watch::Receiver<i64>,
 }
 
-/// Why a following ended.
+/// Why following stopped.
 enum End {
-    /// The store has compacted what was not seen, or was restored: everything is listed anew.
+    /// The store compacted revisions that were not seen yet, or was restored, so everything must be relisted.
     Anew,
     /// The store is a stock etcd, which publishes nothing.
     Foreign,
@@ -37,7 +37,7 @@ enum End {
 // === impl Follower ===
 
 impl Follower {
-    /// Feeds for ever. Ends when nobody takes the feed any more.
+    /// Feeds the cache until the receiver is dropped.
     pub(crate) async fn run(mut self) {
         let mut pause = Pause::default();
         loop {
@@ -91,7 +91,7 @@ impl Follower {
         }
     }
 
-    /// Takes a hint. Answers whether the store was restored.
+    /// Processes a hint. Returns whether the store was restored.
     async fn hear(&self, sequence: &mut Sequence, hint: Hint) -> Result<bool, Error> {
         let message = match hint {
             Hint::Interrupted => return Ok(false),
@@ -120,7 +120,7 @@ impl Follower {
         }
     }
 
-    /// Reads what is missing up to `to` from the store.
+    /// Reads the missing revisions up to `to` from the store.
     async fn catch_up(&self, sequence: &mut Sequence, to: i64) -> Result<(), Error> {
         let mut last = sequence.revision();
         let mut pause = Pause::default();
@@ -139,13 +139,13 @@ impl Follower {
         Ok(())
     }
 
-    /// Follows the store's Watch until the leader's heads come again.
+    /// Follows the store's Watch until head hints from the leader resume.
     async fn silence(&self, sequence: &mut Sequence, hints: &mut Subscriber) -> Result<Option<End>, Error> {
         tracing::debug!("no heartbeat on the bus; watching the store directly");
         let mut last = sequence.revision();
         let mut pause = Pause::default();
         loop {
-            // A watch that is dropped has counted only what it handed on.
+            // A dropped watch has counted only the revisions it delivered.
             let broken = {
                 let watching = follow::watch(&self.client, &mut last, i64::MAX, follow::Versions::New, &self.feed);
                 tokio::pin!(watching);
@@ -184,7 +184,7 @@ impl Follower {
         Ok(self.ask().await?.is_none_or(|store| store.incarnation != sequence.incarnation()))
     }
 
-    /// Which cluster this is; None for a stock etcd.
+    /// Queries the store's identity. Returns `None` for a stock etcd.
     async fn ask(&self) -> Result<Option<ReadIndexResponse>, Error> {
         self.client.read_index(Instant::now() + TIMEOUT).await
     }

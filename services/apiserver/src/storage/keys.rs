@@ -1,6 +1,6 @@
 //! Keys in the store: `<prefix>/<resource>[/<namespace>]/<name>`, as upstream lays them out.
 
-/// The key of an object; of a namespace's or a kind's whole range with an empty name, ending in a slash.
+/// Returns an object's key. With an empty name, returns the prefix of the namespace or kind, which ends in a slash.
 pub(crate) fn key(root: &str, resource: &str, namespace: &str, name: &str) -> String {
     let mut key = String::with_capacity(root.len() + resource.len() + namespace.len() + name.len() + 3);
     key.push_str(root);
@@ -15,7 +15,8 @@ pub(crate) fn key(root: &str, resource: &str, namespace: &str, name: &str) -> St
     key
 }
 
-/// The resource parts a key may have, longest first (`services/specs`, then `services`), each with what is behind it.
+/// Returns a key's possible resource parts, longest first (`services/specs`, then `services`), each with the rest of
+/// the key.
 pub(crate) fn resources<'a>(root: &str, key: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
     let rest = key.strip_prefix(root).and_then(|rest| rest.strip_prefix('/')).unwrap_or("");
     let first = rest.find('/');

@@ -9,13 +9,13 @@ use trireme_proto::etcdserverpb::LeaseGrantRequest;
 use super::Client;
 use crate::error::Error;
 
-/// How many values share a lease at most.
+/// The maximum number of values that share a lease.
 const SHARED_BY: u32 = 1000;
 
-/// Hands out leases of one lifetime.
+/// Provides store leases with a fixed TTL.
 pub(crate) struct Leases {
     ttl: Duration,
-    /// For how long values share one at most.
+    /// The maximum time for which a lease is reused.
     shared: Duration,
     current: Mutex<Current>,
 }
@@ -30,19 +30,20 @@ struct Current {
 // === impl Leases ===
 
 impl Leases {
-    /// Leases that live at least `ttl`. Values of so long a time share one, but never for more than a twentieth of its life.
+    /// Provides leases that live at least `ttl`. A lease is reused for `shared`, but for at most a twentieth of its
+    /// TTL.
     pub(crate) fn new(ttl: Duration, shared: Duration) -> Self {
         Self { ttl, shared: shared.min(ttl / 20), current: Mutex::default() }
     }
 
-    /// The current lease alone. Whoever has it may be asking the store for another: nobody waits for that beyond its own
-    /// deadline.
+    /// Locks the current lease. The lock holder may be requesting a new one from the store, so callers wait only until
+    /// their own deadline.
     async fn hold(&self, deadline: Instant) -> Result<MutexGuard<'_, Current>, Error> {
         let held = timeout_at(deadline, self.current.lock()).await;
         held.map_err(|_| Error::StoreTimeout("no lease for a value that expires".to_owned()))
     }
 
-    /// A lease for one more value.
+    /// Returns a lease for one more value.
     pub(crate) async fn take(&self, client: &Client, deadline: Instant) -> Result<i64, Error> {
         let mut current = self.hold(deadline).await?;
         let now = Instant::now();
@@ -50,7 +51,7 @@ impl Leases {
             current.used += 1;
             return Ok(current.id);
         }
-        // It lives as much longer as it is shared.
+        // Extend the TTL by the reuse period.
         let request = LeaseGrantRequest { ttl: (self.ttl + self.shared).as_secs().max(1) as i64, id: 0 };
         let granted =
             client.call(deadline, |mut member| async move { member.lease.lease_grant(request).await }).await?.answer;
@@ -63,7 +64,7 @@ impl Leases {
 mod tests {
     use super::*;
 
-    /// As upstream's `getReuseDurationSecondsLocked`.
+    /// Like upstream's `getReuseDurationSecondsLocked`.
     #[test]
     fn a_lease_is_shared_for_a_part_of_its_life() {
         let shared = |ttl, most| Leases::new(Duration::from_secs(ttl), Duration::from_secs(most)).shared.as_secs();

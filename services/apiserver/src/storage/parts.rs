@@ -8,7 +8,7 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-/// Names and values in the order of the text.
+/// An object's member names and raw values, in document order.
 #[derive(Debug, Default)]
 pub(super) struct Parts<'a>(Vec<(Cow<'a, str>, &'a str)>);
 
@@ -23,12 +23,12 @@ impl<'a> Parts<'a> {
         self.iter().find_map(|(known, value)| (known == name).then_some(value))
     }
 
-    /// A value read; the default where there is none of this type.
+    /// Parses a member. Returns the default if it is missing or has another type.
     pub(super) fn read<T: Deserialize<'a> + Default>(&self, name: &str) -> T {
         self.get(name).and_then(|value| serde_json::from_str(value).ok()).unwrap_or_default()
     }
 
-    /// The object with nothing but what lies at these paths. A Pod is large, and its node is one word of it.
+    /// Parses only these paths of the object, which avoids parsing a large Pod just for its node name.
     pub(super) fn pick(&self, paths: &[&str]) -> Result<Value, serde_json::Error> {
         let mut picked = Map::new();
         for (name, text) in self.iter() {
@@ -46,7 +46,7 @@ impl<'a> Parts<'a> {
         Ok(Value::Object(picked))
     }
 
-    /// How long the text is, at least.
+    /// A lower bound of the text's length.
     pub(super) fn length(&self) -> usize {
         self.iter().map(|(name, value)| name.len() + value.len() + r#""":,"#.len()).sum()
     }
@@ -58,7 +58,7 @@ impl<'a> FromIterator<(&'a str, &'a str)> for Parts<'a> {
     }
 }
 
-/// What a path goes on with behind its first step, if that is `name`.
+/// Returns the rest of a path if its first segment is `name`.
 fn behind<'p>(path: &'p str, name: &str) -> Option<&'p str> {
     let (first, rest) = path.split_once('.').unwrap_or((path, ""));
     (first == name).then_some(rest)

@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use super::parts::Parts;
 
-/// What is not stored of the metadata: the store itself gives the version.
+/// The metadata fields that are not stored. The store itself assigns the version.
 const LEFT_OUT: [&str; 2] = ["resourceVersion", "selfLink"];
 
-/// Names of members, and where their values are.
+/// Member names, and the byte ranges of their values.
 type MemberRanges<'a> = Vec<(&'a str, Range<usize>)>;
 
 /// The value that is stored for an object.
@@ -28,7 +28,7 @@ impl<'a> Printed<'a> {
         Self::worded(object, None)
     }
 
-    /// The same with the text of one member given.
+    /// Serializes an object, using the given text for one member.
     pub(super) fn worded(object: &'a Value, worded: Option<(&str, &str)>) -> Self {
         let (mut value, mut metadata) = (Vec::new(), MemberRanges::new());
         let members = object.as_object().into_iter().flatten();
@@ -49,7 +49,7 @@ impl<'a> Printed<'a> {
         &self.value
     }
 
-    /// The text, to be kept.
+    /// Returns the text as owned bytes.
     pub(super) fn into_value(self) -> Bytes {
         self.value.into()
     }
@@ -93,7 +93,7 @@ fn print<'a>(
 }
 
 fn json(out: &mut Vec<u8>, value: &impl Serialize) {
-    // Memory takes everything, and JSON can be written as JSON.
+    // Writing a JSON value to memory cannot fail.
     let _ = serde_json::to_writer(out, value);
 }
 

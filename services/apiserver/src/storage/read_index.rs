@@ -13,12 +13,12 @@ use trireme_proto::store::v1::ReadIndexRequest;
 use super::client::{self, Client};
 use crate::error::Error;
 
-/// How many readers may wait.
+/// The maximum number of waiting readers.
 const WAITING: usize = 10_000;
 
 type Reply = oneshot::Sender<Result<i64, String>>;
 
-/// The address of the actor.
+/// A handle to the actor.
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
     questions: mpsc::Sender<(Instant, Reply)>,
@@ -28,19 +28,19 @@ pub(crate) struct ReadIndex {
 // === impl ReadIndex ===
 
 impl ReadIndex {
-    /// The address, and the actor's loop to be run.
+    /// Returns the handle and the actor's loop, which the caller must run.
     pub(crate) fn new(client: Client) -> (Self, impl Future<Output = ()> + Send) {
         let (questions, inbox) = mpsc::channel(WAITING);
         let (told, newest) = watch::channel(0);
         (Self { questions, newest }, run(client, inbox, told))
     }
 
-    /// The newest revision that was answered.
+    /// The latest revision returned to a reader.
     pub(crate) fn newest(&self) -> watch::Receiver<i64> {
         self.newest.clone()
     }
 
-    /// The store's revision at a moment after this call.
+    /// Returns the store's revision at some point after this call.
     pub(crate) async fn get(&self, deadline: Instant) -> Result<i64, Error> {
         let (reply, answer) = oneshot::channel();
         self.questions.send((deadline, reply)).await.map_err(|_| Error::Stopped("the read index"))?;
@@ -55,10 +55,10 @@ impl ReadIndex {
 
 async fn run(client: Client, mut inbox: mpsc::Receiver<(Instant, Reply)>, told: watch::Sender<i64>) {
     let mut waiting = Vec::new();
-    // A stock etcd has no such service; its linearizable Range tells the same.
+    // A stock etcd has no such service; a linearizable Range returns the same information.
     let mut ours = true;
     while inbox.recv_many(&mut waiting, WAITING).await > 0 {
-        // The most patient reader sets the time; each gives up at its own.
+        // Use the latest deadline. Each reader still times out at its own.
         let Some(deadline) = waiting.iter().map(|(deadline, _)| *deadline).max() else { continue };
         let answer = ask(&client, &mut ours, deadline).await.map_err(|error| error.to_string());
         if let Ok(revision) = &answer {

@@ -19,44 +19,44 @@ use crate::error::Error;
 pub(crate) struct Change {
     /// The key.
     pub(crate) key: String,
-    /// The revision of the version it was computed from; 0 where there was none. None compares nothing.
+    /// The revision of the version it was computed from, or 0 if there was none. `None` skips the comparison.
     pub(crate) expected: Option<i64>,
     /// The new value; None deletes.
     pub(crate) value: Option<Bytes>,
-    /// The store's lease that the value lives as long as; 0 is none.
+    /// The store lease attached to the value; 0 for none.
     pub(crate) lease: i64,
-    /// Why.
+    /// The cause of the change.
     pub(crate) cause: Option<Cause>,
 }
 
-/// Changes that happen together or not at all.
+/// Changes that are applied atomically.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Transaction {
     /// The changes; the first is the one the request is about.
     pub(crate) changes: Vec<Change>,
-    /// The claim the writer holds.
+    /// The shard lease that the writer holds.
     pub(crate) fence: Option<Fence>,
-    /// The key of the claim's record.
+    /// The key of that shard lease.
     pub(crate) fence_key: String,
-    /// When it was made, in Unix nanoseconds.
+    /// The creation time, in Unix nanoseconds.
     time: i64,
 }
 
-/// How it went.
+/// The outcome of a transaction.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     /// Written, at this revision.
     Written(i64),
-    /// A version was not the expected one: the index of the first such change, and that key as it is now.
+    /// A comparison failed. Holds the index of the first such change, and its key's current value.
     Moved {
-        /// Which change.
+        /// The index of the change.
         index: usize,
-        /// Its key now.
+        /// The key's current value.
         current: Option<Box<KeyValue>>,
     },
-    /// The writer's claim is no longer the one it named.
+    /// The writer no longer holds the shard lease at the epoch it specified.
     ClaimLost {
-        /// The revision of the claim's record now; 0 when it is gone.
+        /// The lease's current revision; 0 if it was deleted.
         epoch: i64,
     },
 }
@@ -70,8 +70,8 @@ impl Transaction {
         Self { changes: vec![change], time, ..Self::default() }
     }
 
-    /// Carries it out, once: when an attempt ended without an answer and the next one finds our own version in place,
-    /// that is our write.
+    /// Commits the transaction at most once. If an attempt gets no response and the retry finds this transaction's
+    /// version in place, the write counts as successful.
     pub(crate) async fn run(&self, client: &Client, deadline: Instant) -> Result<Outcome, Error> {
         let request = self.request();
         let answered = client
@@ -114,7 +114,8 @@ impl Transaction {
                 return Ok(Outcome::Moved { index, current: current.map(Box::new) });
             }
         }
-        // The comparisons hold now and did not a moment ago: someone put the same version back, which etcd can't.
+        // The comparisons hold now but failed a moment ago. That would mean a version was restored, which etcd cannot
+        // do.
         Err(Error::Unexplained)
     }
 
@@ -122,8 +123,8 @@ impl Transaction {
         self.changes.iter().enumerate().filter(|(_, change)| change.expected.is_some())
     }
 
-    /// The revision of our own create or delete, if the compared keys are what we wanted to make of them. What is created holds
-    /// a uid of ours, so that it is not another writer's.
+    /// Returns the revision of this transaction's create or delete, if the compared keys already have the intended
+    /// state. A created object has a uid that this server generated, so it cannot be another writer's.
     fn already_done(&self, current: &[Option<KeyValue>], now: i64) -> Option<i64> {
         let mut revision = None;
         for ((_, change), current) in self.compared().zip(current) {
@@ -138,11 +139,11 @@ impl Transaction {
         revision
     }
 
-    /// The revision of our own update: the version that followed the expected one is looked up in the key's history. Taken for
-    /// a conflict, a patch would be applied twice.
+    /// Returns the revision of this transaction's update, by looking up the version after the expected one in the key's
+    /// history. If that were mistaken for a conflict, a patch would be applied twice.
     ///
-    /// Its value does not prove it ours: two who count up from one version write the same, and only one of them may win. Its
-    /// cause does. A stock etcd keeps none, and there the outcome stays unknown.
+    /// The value does not identify the writer: two writers that increment the same version write the same value, and
+    /// only one may win. The cause does. A stock etcd stores no causes, so there the outcome stays unknown.
     async fn updated_before<F>(
         &self,
         current: &[Option<KeyValue>],
@@ -169,8 +170,8 @@ impl Transaction {
         causes::to_store(change.cause, self.fence.as_ref(), self.time)
     }
 
-    /// What is there already of the object that the first change creates: who created it knows whether it was us, and
-    /// then the writer's claim was in order, whatever became of it since.
+    /// Returns the existing version of the object that the first change creates. The caller can tell whether it created
+    /// that object; if so, the shard lease was valid at the time, whatever has happened to it since.
     fn created_before(&self, current: &[Option<KeyValue>]) -> Option<KeyValue> {
         let first = self.changes.first().filter(|change| change.expected == Some(0) && change.value.is_some());
         first.and_then(|_| current.first().cloned().flatten())
@@ -220,7 +221,7 @@ fn read(key: &str) -> RequestOp {
     RequestOp { request: Some(Op::RequestRange(range)) }
 }
 
-/// A key as it was at a revision.
+/// Reads a key at a revision.
 async fn read_at(client: &Client, key: Bytes, revision: i64, deadline: Instant) -> Result<Option<KeyValue>, Error> {
     let asked = client.call(deadline, |mut member| {
         let request = RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };

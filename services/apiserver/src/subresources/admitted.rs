@@ -13,7 +13,7 @@ use crate::admission::{Attributes, Chain, Operation, Reinvocation, Versions};
 use crate::contract::{Context, Request};
 use crate::input::options::WriteOptions;
 
-/// One body's admission.
+/// The admission of one request body.
 pub(super) struct Admission<'a> {
     chain: &'a Chain,
     context: &'a Context,
@@ -24,7 +24,7 @@ pub(super) struct Admission<'a> {
 }
 
 impl Subresources {
-    /// The admission of what the request creates; `kind` is that of its resource.
+    /// Returns the admission for the object that the request creates. `kind` is that of its resource.
     pub(super) fn admission<'a>(
         &'a self,
         context: &'a Context,
@@ -39,7 +39,7 @@ impl Subresources {
 // === impl Admission ===
 
 impl Admission<'_> {
-    /// Lets plugins change the body, or refuse it.
+    /// Runs mutating admission, which may change or reject the body.
     pub(super) async fn mutate(&self, body: &mut Value) -> Result<(), Status> {
         if self.context.internal {
             return Ok(());
@@ -47,7 +47,7 @@ impl Admission<'_> {
         self.chain.mutate(&mut self.attributes(body)).await
     }
 
-    /// Lets plugins refuse the body as it will be used. None of them changes it any more.
+    /// Runs validating admission on the final body. Plugins can no longer change it.
     pub(super) async fn validate(&self, body: &mut Value) -> Result<(), Status> {
         if self.context.internal {
             return Ok(());

@@ -21,7 +21,7 @@ use crate::contract::Context;
 use crate::rest::held;
 
 impl Subresources {
-    /// Answers a request by the server that it is for.
+    /// Proxies a request to its aggregated server.
     pub(super) async fn aggregated(
         &self,
         server: &Server,
@@ -81,7 +81,7 @@ impl Subresources {
     }
 }
 
-/// What the request is known by here, so that both servers' records can be put together.
+/// The headers that identify the request, so that both servers' records can be correlated.
 fn own_headers(context: &Context) -> HeaderMap {
     let mut headers = HeaderMap::new();
     if let Ok(id) = HeaderValue::from_str(&context.audit_id) {
@@ -93,7 +93,7 @@ fn own_headers(context: &Context) -> HeaderMap {
     headers
 }
 
-/// A client that went where another server sends it would show its credentials there.
+/// A client that followed an aggregated server's redirect would send its credentials to the target.
 fn redirected() -> HttpResponse {
     let why = "the backend attempted to redirect this request, which is not permitted";
     HttpResponse::BadGateway().content_type("text/plain; charset=utf-8").body(why)

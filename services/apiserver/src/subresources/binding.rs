@@ -40,7 +40,7 @@ impl Subresources {
             let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, &name).await?;
             change(&mut pod.value())?;
         } else {
-            // The write is the scheduler's, not ours: its cause, its claim.
+            // This is the scheduler's write, so it uses the scheduler's cause and shard lease.
             self.inner
                 .objects
                 .update(context, &self.inner.pods, &info.namespace, &name, "binding", &mut change)
@@ -50,7 +50,7 @@ impl Subresources {
     }
 }
 
-/// Upstream answers a binding that is wrong in itself with a bare 500.
+/// Upstream responds to a malformed binding with a bare 500.
 fn check(binding: &Value) -> Result<(), Status> {
     let target = Path::new("target");
     let text = |key: &str| binding["target"][key].as_str().unwrap_or_default();
@@ -107,7 +107,7 @@ fn assign(pod: &mut Value, binding: &Value, now: jiff::Timestamp) -> Result<(), 
     Ok(())
 }
 
-/// Sets a condition of a Pod; the time of its last transition moves only with its status.
+/// Sets a Pod condition. Its last transition time changes only with its status.
 pub(super) fn set_condition(pod: &mut Value, condition: Value, now: jiff::Timestamp) {
     let mut condition: Map<String, Value> = condition.as_object().cloned().unwrap_or_default();
     condition.insert("lastProbeTime".into(), Value::Null);

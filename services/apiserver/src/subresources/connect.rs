@@ -22,7 +22,7 @@ use crate::contract::{Context, Request, RequestInfo};
 use crate::outbound::dial::empty;
 use crate::rest::Connect;
 
-/// What the streams of a container are called here, and by the kubelet.
+/// The names of a container's streams in this API and in the kubelet's.
 const STREAMS: [(&str, &str); 4] = [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")];
 
 impl Connect for Subresources {
@@ -31,7 +31,7 @@ impl Connect for Subresources {
         let stream = matches!(info.subresource.as_str(), "exec" | "attach" | "portforward");
         let stream = info.resource == "pods" && stream && matches!(info.verb.as_str(), "get" | "create");
         let proxy = info.subresource == "proxy" && matches!(info.resource.as_str(), "nodes" | "pods" | "services");
-        // No right in a namespace reaches a node.
+        // A namespaced permission must not give access to a node.
         let in_scope = info.namespace.is_empty() == (info.resource == "nodes");
         let own = info.group.is_empty() && info.version == "v1" && in_scope && (stream || proxy);
         own || self.inner.aggregation.behind(&info.path).is_some()
@@ -60,10 +60,10 @@ impl Connect for Subresources {
 }
 
 impl Subresources {
-    /// Opens the stream that the request asks for. What goes wrong before it stands is the error.
+    /// Opens the requested stream. Returns an error if it fails before the stream is established.
     async fn open(&self, context: &Context, asked: &HttpRequest, payload: Payload) -> Result<HttpResponse, Status> {
         let info = &context.info;
-        // A WebSocket is a GET, and still what happens is no reading.
+        // A WebSocket request is a GET, but its effect is not a read.
         let create = Attributes { verb: "create", ..Attributes::of(info) };
         self.inner.authorizer.require(context, &create).await?;
         let options = self.admit_stream(context, &with_query(context, asked)).await?;
@@ -76,7 +76,7 @@ impl Subresources {
         follow(answer, payload, self.inner.kubelets.pace).await.map_err(|why| Status::internal(why.to_string()))
     }
 
-    /// The node that a stream with these options goes to, and the path there.
+    /// Returns the node for a stream with these options, and the path on its kubelet.
     async fn target(&self, info: &RequestInfo, options: &Value) -> Result<(String, String), Status> {
         let (namespace, name) = (&info.namespace, &info.name);
         let pod = self.inner.objects.get(&self.inner.pods, namespace, name).await?.value();
@@ -106,13 +106,13 @@ impl Subresources {
     }
 }
 
-/// The request as others read it: what it asks for, and its query.
+/// Builds a pipeline request with this request's attributes and query.
 pub(super) fn with_query(context: &Context, asked: &HttpRequest) -> Request {
     let query = url::form_urlencoded::parse(asked.query_string().as_bytes()).into_owned().collect();
     Request { info: context.info.clone(), query, ..Request::default() }
 }
 
-/// What a kubelet would refuse: a stream that carries nothing, or runs nothing. A terminal has no stderr of its own.
+/// Rejects what a kubelet would reject: a request with no streams or no command. A terminal has no separate stderr.
 fn check(subresource: &str, query: &[(&str, &str)]) -> Result<(), Status> {
     let given = |name: &str| query.iter().any(|(key, _)| *key == name);
     if subresource == "portforward" {
@@ -127,7 +127,7 @@ fn check(subresource: &str, query: &[(&str, &str)]) -> Result<(), Status> {
     Ok(())
 }
 
-/// The refusal of a stream that never stood.
+/// The error response for a stream that was never established.
 pub(super) fn refused(status: &Status) -> HttpResponse {
     let code = StatusCode::from_u16(status.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     HttpResponse::build(code).json(status)

@@ -17,11 +17,11 @@ use crate::input::decode;
 use crate::input::delete_options::{DeleteOptions, UNSAFE};
 use crate::pipeline::{Answer, check_preconditions, match_namespace};
 
-/// How often a write that lost a race is tried again.
+/// How many times a conflicting write is attempted.
 const TRIES: usize = 20;
-/// How many evicted Pods a budget may still wait for.
+/// The maximum number of pending evictions in a budget.
 const MOST_DISRUPTED: usize = 2000;
-/// The condition of a budget that has room.
+/// The condition of a budget that allows disruptions.
 const ALLOWED: &str = "DisruptionAllowed";
 const REFUSED: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
@@ -42,26 +42,26 @@ impl Subresources {
         }
         let options = delete_options(&eviction, request)?;
         admission.validate(&mut eviction).await?;
-        // Options that the deletion will refuse cost no budget.
+        // Reject invalid delete options before consuming any budget.
         let dry_run = DeleteOptions::from_value(&options)?.dry_run;
         let (pinned, wanted) = (is_pinned(&options), preconditions(&options));
         let mut lost = None;
         for _ in 0..TRIES {
             let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, &info.name).await?;
             let value = pod.value();
-            // Another Pod than the one that is meant costs its budget nothing.
+            // A Pod that fails the preconditions must not consume its budget.
             check_preconditions(&self.inner.pods, &value, &wanted)?;
             let mut options = options.clone();
             let unguarded = is_unguarded(&value);
             let budget = if unguarded { None } else { self.spend(context, &value, dry_run).await? };
-            // Between now and the deletion it might become ready and count; one that ended never will.
+            // The Pod could become ready, and so count for its budget, before the deletion. A terminated Pod cannot.
             if !pinned && (budget.is_some() || (unguarded && !is_over(&value))) {
                 options["preconditions"]["resourceVersion"] = json!(pod.revision.to_string());
             }
             match (self.delete_evicted(context, &info.namespace, &info.name, options, dry_run).await, budget) {
                 (Ok(()), _) => return Ok(done()),
                 (Err(status), Some(budget)) if status.is_conflict() && !pinned => return Err(too_many(&budget)),
-                // Only where nothing was spent is it tried again.
+                // Retry only if no budget was consumed.
                 (Err(status), None) if status.is_conflict() && !pinned && unguarded => lost = Some(status),
                 (Err(status), _) => return Err(status),
             }
@@ -69,11 +69,11 @@ impl Subresources {
         Err(lost.unwrap_or_else(|| Status::timeout("couldn't evict the pod due to conflicts", 10)))
     }
 
-    /// Takes one disruption from the Pod's budget. Returns the budget's name if the Pod may go without costing one
-    /// as long as it stays unready.
+    /// Consumes one disruption from the Pod's budget. Returns the budget's name if the Pod may be evicted without
+    /// consuming one, provided it stays unready.
     async fn spend(&self, context: &Context, pod: &Value, dry_run: bool) -> Result<Option<String>, Status> {
         let namespace = meta::namespace(pod);
-        // Not as the cache has them: a budget protects from the moment that it is made.
+        // Bypass the cache: a budget must protect Pods from the moment it is created.
         let budgets = self.inner.objects.list(&self.inner.budgets, namespace).await?;
         let mut matching = budgets.iter().map(|budget| budget.value()).filter(|budget| selects(budget, pod));
         let Some(budget) = matching.next() else { return Ok(None) };
@@ -146,7 +146,7 @@ fn delete_options(eviction: &Value, request: &Request) -> Result<Value, Status> 
     Ok(options)
 }
 
-/// Notes a Pod's disruption in a budget that has room for it. By upstream's `checkAndDecrement`.
+/// Records a Pod's disruption in a budget that allows it. Follows upstream's `checkAndDecrement`.
 fn decrement(budget: &mut Value, pod: &str, now: &str) -> Result<(), Status> {
     check(budget)?;
     let left = budget["status"]["disruptionsAllowed"].as_i64().unwrap_or(0) - 1;
@@ -163,12 +163,12 @@ fn decrement(budget: &mut Value, pod: &str, now: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// Whether the Pod is meant in one version alone.
+/// Whether the options require a specific version of the Pod.
 fn is_pinned(options: &Value) -> bool {
     options["preconditions"]["resourceVersion"].is_string()
 }
 
-/// What the Pod that is meant has to be. What is empty here asks for nothing.
+/// The preconditions for the Pod. Empty values impose none.
 fn preconditions(options: &Value) -> DeleteOptions {
     let wanted = |field: &str| {
         let text = options["preconditions"][field].as_str().filter(|text| !text.is_empty());
@@ -181,7 +181,7 @@ fn is_over(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) || meta::is_deleting(pod)
 }
 
-/// Whether it does not count for a budget: it ended, is going, or never ran.
+/// Whether the Pod does not count for a budget: it has terminated, is being deleted, or never ran.
 fn is_unguarded(pod: &Value) -> bool {
     is_over(pod) || pod["status"]["phase"] == "Pending"
 }

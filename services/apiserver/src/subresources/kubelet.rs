@@ -23,35 +23,35 @@ pub(crate) struct Kubelets {
     objects: Arc<dyn Objects>,
     nodes: Arc<Kind>,
     tls: Arc<ClientConfig>,
-    /// For who asked to skip verification.
+    /// For requests that skip verification.
     unverified: Arc<ClientConfig>,
-    /// For what is no kubelet: nobody is verified, and nobody is shown our certificate.
+    /// For servers other than kubelets: no verification, and no client certificate.
     strangers: Arc<ClientConfig>,
     address_types: Vec<String>,
-    /// The port of a kubelet that names none.
+    /// The default kubelet port.
     port: u16,
     patience: Duration,
-    /// How fast upgraded connections are, to whomever.
+    /// The bandwidth limit of all upgraded connections.
     pub(super) pace: Pace,
 }
 
-/// Where something is served.
+/// The location of a backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Location {
     /// Host name or address.
     pub(crate) host: String,
     /// Port.
     pub(crate) port: u16,
-    /// Whether it speaks TLS.
+    /// Whether it uses TLS.
     pub(crate) tls: bool,
-    /// Whether it is what somebody wrote into an object, and must not lead to this machine or what is next to it.
+    /// Whether the address comes from an API object, and so must not be a loopback or link-local address.
     pub(crate) foreign: bool,
-    /// Whether it is no kubelet, but whatever listens there.
+    /// Whether it is an arbitrary server rather than a kubelet.
     pub(crate) stranger: bool,
 }
 
 impl Location {
-    /// Host and port as a URL has them.
+    /// The host and port in URL form.
     #[must_use]
     pub(crate) fn authority(&self) -> String {
         authority(&self.host, self.port)
@@ -59,7 +59,7 @@ impl Location {
 }
 
 impl Kubelets {
-    /// From the flags. Without a CA kubelets are not verified, as upstream has it.
+    /// Creates the client from the flags. Without a CA, kubelets are not verified, as in upstream.
     pub(crate) fn new(objects: Arc<dyn Objects>, registry: &Registry, config: &Config) -> Result<Self, Error> {
         let identity = match (&config.kubelet_client_certificate, &config.kubelet_client_key) {
             (Some(certificate), Some(key)) => Some(Identity::from_files(certificate, key).map_err(Error::Kubelets)?),
@@ -105,7 +105,8 @@ impl Kubelets {
         Ok(Location { host: host.to_owned(), port, tls: true, foreign: false, stranger: false })
     }
 
-    /// Sends one request on a connection of its own, which is closed with the answer's body (or lives on in an upgrade).
+    /// Sends one request on a dedicated connection, which closes with the response body (or continues after an
+    /// upgrade).
     pub(crate) async fn send(
         &self,
         location: &Location,

@@ -41,23 +41,23 @@ const LINKS: [(&str, &[&str]); 25] = [
     ("source", &["src"]),
     ("video", &["poster", "src"]),
 ];
-/// Elements with nothing but text in them, whatever it looks like.
+/// Elements whose content is raw text, even if it looks like markup.
 const TEXT: [&str; 8] = ["iframe", "noembed", "noframes", "script", "style", "textarea", "title", "xmp"];
-/// What is longer and has no end is no tag.
+/// An unterminated tag longer than this is not treated as a tag.
 const LONGEST: usize = 64 << 10;
-/// So much of a packed page is unpacked at once: it may be a thousand times as long.
+/// How much of a compressed page is decompressed at once. It may expand a thousandfold.
 const PACKED: usize = 1 << 10;
 
-/// Where a link leads through the proxy; None if it stays as it is.
+/// Rewrites a link to go through the proxy, or returns `None` to leave it unchanged.
 pub(super) type Change = Box<dyn Fn(&str) -> Option<String>>;
 
-/// A page on its way.
+/// An HTML page being streamed.
 pub(super) struct Page {
     change: Change,
     coding: Coding,
-    /// What came of something that has not ended.
+    /// The buffered input of an incomplete construct.
     pending: Vec<u8>,
-    /// The element whose text this is.
+    /// The raw text element that is currently open.
     text: Option<&'static str>,
 }
 
@@ -74,7 +74,7 @@ struct Gzip {
 // === impl Page ===
 
 impl Page {
-    /// The page that comes with these headers, if one does.
+    /// Returns the page for a response with these headers, if it is one.
     pub(super) fn of(headers: &HeaderMap, change: Change) -> Option<Self> {
         let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let kind = text(CONTENT_TYPE).split(';').next().unwrap_or_default().trim();
@@ -84,7 +84,7 @@ impl Page {
         Self::new(text(CONTENT_ENCODING), change)
     }
 
-    /// A page of this `Content-Encoding`; None if it is one that nobody reads here.
+    /// Creates a page with this `Content-Encoding`, or returns `None` if the encoding is unsupported.
     fn new(encoding: &str, change: Change) -> Option<Self> {
         let coding = match encoding {
             "" | "identity" => Coding::Plain,
@@ -97,7 +97,7 @@ impl Page {
         Some(Self { change, coding, pending: Vec::new(), text: None })
     }
 
-    /// The page as it goes on.
+    /// Streams the rewritten page.
     pub(super) fn pass(
         mut self,
         pieces: impl Stream<Item = std::io::Result<Bytes>>,
@@ -109,7 +109,7 @@ impl Page {
                 for part in piece.chunks(most) {
                     let changed = self.take(part)?;
                     yield changed;
-                    // A page that takes long holds nobody else up.
+                    // Yield, so that a slow page does not block other tasks.
                     yield_now().await;
                 }
             }
@@ -118,7 +118,7 @@ impl Page {
         }
     }
 
-    /// Takes a piece of the page, and gives what can go on.
+    /// Consumes a chunk of the page, and returns the output that is ready.
     fn take(&mut self, piece: &[u8]) -> std::io::Result<Bytes> {
         match &mut self.coding {
             Coding::Plain => self.pending.extend_from_slice(piece),
@@ -131,7 +131,7 @@ impl Page {
         self.encoded(&ready, false)
     }
 
-    /// Gives the rest: nothing more comes.
+    /// Returns the remaining output at the end of the input.
     fn end(&mut self) -> std::io::Result<Bytes> {
         if let Coding::Gzip(gzip) = &mut self.coding {
             gzip.decoder.try_finish()?;
@@ -154,7 +154,7 @@ impl Page {
         Ok(std::mem::take(encoder.get_mut()).into())
     }
 
-    /// What is whole, changed. What has not ended stays.
+    /// Rewrites and returns the complete input. Incomplete input stays buffered.
     fn ready(&mut self) -> Vec<u8> {
         let page = std::mem::take(&mut self.pending);
         let (mut out, mut rest) = (Vec::with_capacity(page.len()), &page[..]);
@@ -165,7 +165,7 @@ impl Page {
                         self.text = None;
                         end
                     }
-                    // The end tag may have begun.
+                    // The input may end with part of the end tag.
                     None => rest.len().saturating_sub(element.len() + 1),
                 },
                 None => match rest.iter().position(|byte| *byte == b'<') {
@@ -191,7 +191,7 @@ impl Page {
         out
     }
 
-    /// Writes what begins with this `<`, and answers how long it was; None if it has not ended.
+    /// Writes the markup that starts at this `<`, and returns its length, or `None` if it is incomplete.
     fn markup(&mut self, rest: &[u8], out: &mut Vec<u8>) -> Option<usize> {
         let ends_with = |end: &[u8]| rest.windows(end.len()).position(|part| part == end).map(|at| at + end.len());
         let length = match rest.get(1)? {
@@ -219,7 +219,7 @@ impl Page {
             }
             let changed = std::str::from_utf8(&rest[*from..*to]).ok().and_then(|link| (self.change)(link.trim()));
             let Some(changed) = changed else { continue };
-            // A quote would end the value, which had none around it.
+            // The value was unquoted, and a quote in it would end it.
             let changed = if *quoted { changed } else { changed.replace('"', "&quot;") };
             out.extend_from_slice(&rest[written..*from]);
             let quote: &[u8] = if *quoted { b"" } else { b"\"" };
@@ -246,14 +246,14 @@ struct Tag<'a> {
 
 struct Attribute<'a> {
     name: &'a [u8],
-    /// Where its value is.
+    /// The start of its value.
     from: usize,
     to: usize,
     quoted: bool,
 }
 
 impl<'a> Tag<'a> {
-    /// Reads the tag that `text` begins with; None if it has not ended.
+    /// Parses the tag at the start of `text`. Returns `None` if it is incomplete.
     fn read(text: &'a [u8]) -> Option<Self> {
         let until = |from: usize, is_end: &dyn Fn(u8) -> bool| {
             text[from..].iter().position(|byte| is_end(*byte)).map(|length| from + length)
@@ -267,7 +267,7 @@ impl<'a> Tag<'a> {
             if text[at] == b'>' {
                 return Some(Self { name, attributes, length: at + 1 });
             }
-            // A name may begin with what else ends one.
+            // A name may start with a character that would otherwise end it.
             let end = until(at + 1, &|byte| is_space(byte) || matches!(byte, b'/' | b'>' | b'='))?;
             let name = &text[at..end];
             at = until(end, &|byte| !is_space(byte))?;
@@ -298,7 +298,7 @@ mod tests {
         Box::new(|link| link.strip_prefix('/').map(|path| format!("/proxy/{path}")))
     }
 
-    /// The same whatever pieces it comes in.
+    /// Rewrites a page, and checks that the result does not depend on chunking.
     fn changed(page: &str) -> String {
         let whole = |size: usize| {
             let mut through = Page::new("", change()).unwrap();
@@ -314,7 +314,7 @@ mod tests {
         one
     }
 
-    /// After upstream's `TestProxyTransport`.
+    /// Based on upstream's `TestProxyTransport`.
     #[test]
     fn links_lead_through_the_proxy() {
         for (page, told) in [
@@ -358,7 +358,7 @@ mod tests {
 
     #[test]
     fn what_never_ends_takes_no_longer_for_that() {
-        // A million tags begin.
+        // A million unterminated tags.
         let page = "<a ".repeat(1 << 20);
         let mut through = Page::new("", change()).unwrap();
         let mut out = through.take(page.as_bytes()).unwrap().to_vec();

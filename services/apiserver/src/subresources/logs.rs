@@ -16,10 +16,10 @@ use crate::input::options::flag;
 use crate::outbound::dial::empty;
 use crate::pipeline::Answer;
 
-/// Parameters that go to the kubelet as they come.
+/// Parameters that are forwarded to the kubelet unchanged.
 const FORWARDED: [&str; 8] =
     ["follow", "previous", "timestamps", "sinceSeconds", "sinceTime", "tailLines", "limitBytes", "stream"];
-/// So much of a refusal is read, as upstream does. Not every node is to be trusted to come to an end.
+/// The maximum bytes read of an error response, as in upstream. A node cannot be trusted to end its response.
 const REFUSAL: usize = 50_000;
 
 impl Subresources {
@@ -30,7 +30,7 @@ impl Subresources {
         let container = container(&pod, request.param("container").unwrap_or_default(), &info.name)?;
         let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
         if node.is_empty() {
-            // Not yet scheduled: there are no logs, and that is no error.
+            // An unscheduled Pod has no logs, which is not an error.
             return Ok(Answer::Raw(RawAnswer {
                 code: 204,
                 content_type: String::new(),
@@ -63,7 +63,7 @@ fn text(body: Body) -> Answer {
     Answer::Raw(RawAnswer { code: 200, content_type: "text/plain".to_owned(), headers: Vec::new(), body })
 }
 
-/// As much of a body as a refusal may have.
+/// Reads a body up to the limit for error responses.
 async fn beginning(mut body: impl hyper::body::Body<Data = Bytes> + Unpin) -> Vec<u8> {
     let mut text = Vec::new();
     while text.len() < REFUSAL
@@ -77,7 +77,7 @@ async fn beginning(mut body: impl hyper::body::Body<Data = Bytes> + Unpin) -> Ve
     text
 }
 
-/// A kubelet's refusal as ours.
+/// Converts a kubelet's error response to a Status.
 fn refused(code: u16, body: &str, pod: &str) -> Status {
     let body = body.trim_end();
     match code {
@@ -106,7 +106,7 @@ fn check(request: &Request) -> Result<(), Status> {
     at_least("tailLines", 0, "must be greater than or equal to 0")?;
     at_least("limitBytes", 1, "must be greater than 0")?;
     if request.param("sinceSeconds").is_some() && request.param("sinceTime").is_some() {
-        // Upstream's path of an empty name.
+        // Upstream's field path for an empty name.
         errors
             .push(field::forbidden(&Path::new("[]"), "at most one of `sinceTime` or `sinceSeconds` may be specified"));
     } else if let Some(value) = number("sinceSeconds")?.filter(|value| *value < 1) {
@@ -118,7 +118,7 @@ fn check(request: &Request) -> Result<(), Status> {
     Err(Status::invalid(&GroupVersionKind::new("", "v1", "PodLogOptions"), &request.info.name, errors))
 }
 
-/// The container that is meant: the one that is named, or the only one.
+/// Returns the requested container, or else the Pod's only one.
 pub(super) fn container(pod: &Value, asked: &str, name: &str) -> Result<String, Status> {
     let names = |list: &str| -> Vec<&str> {
         let containers = pod["spec"][list].as_array().into_iter().flatten();

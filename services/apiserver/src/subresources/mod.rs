@@ -39,7 +39,7 @@ use crate::tokens::issue::Terms;
 use crate::tokens::{Issuer, flags};
 use kubelet::Kubelets;
 
-/// Answers all of them.
+/// Serves all subresources.
 #[derive(Clone)]
 pub(crate) struct Subresources {
     inner: Arc<Inner>,
@@ -56,30 +56,30 @@ struct Inner {
     chain: admission::Chain,
     bodies: Bodies,
     aggregation: Aggregation,
-    /// Whether clients hear nothing of where other API servers send them.
+    /// Whether redirects from aggregated servers are withheld from clients.
     keeps_redirects: bool,
     pods: Arc<Kind>,
     budgets: Arc<Kind>,
 }
 
-/// What they are made of.
+/// The dependencies of the subresources.
 pub(crate) struct Parts {
-    /// Reads and writes.
+    /// Reads and writes objects.
     pub(crate) objects: Arc<dyn Objects>,
     /// The built-in kinds.
     pub(crate) registry: Arc<Registry>,
     /// The cache, which knows all kinds.
     pub(crate) cache: Cache,
-    /// Who judges.
+    /// Authentication and authorization.
     pub(crate) auth: auth::Parts,
-    /// Plugins that a subresource's body goes through.
+    /// The admission plugins for subresource bodies.
     pub(crate) chain: admission::Chain,
-    /// The API servers beside this one.
+    /// The aggregated API servers.
     pub(crate) aggregation: Aggregation,
 }
 
 impl Subresources {
-    /// Everything from the flags.
+    /// Creates the handler from its dependencies and the flags.
     pub(crate) fn new(parts: Parts, config: &Config) -> Result<Self, Error> {
         let Parts { objects, registry, cache, auth, chain, aggregation } = parts;
         let missing = |what: &str| Error::Kind(what.to_owned());
@@ -137,7 +137,7 @@ impl Subresources {
         let mut review = decode::body(context, kind, request)?;
         match_namespace(&mut review, namespace)?;
         dedup_owners(context, &mut review, false);
-        // Who asked owns the question; the answer is nobody's.
+        // The caller owns the fields it submitted. The result has no manager.
         track_answered(context, kind, &mut review, request).await?;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut review).await?;
@@ -171,7 +171,7 @@ impl Handler for Subresources {
     }
 }
 
-/// Whether nothing is to be persisted.
+/// Whether the request is a dry run.
 fn is_dry_run(request: &Request) -> bool {
     request.params("dryRun").any(|value| value == "All")
 }
@@ -180,7 +180,7 @@ fn created(kind: &Arc<Kind>, object: Value) -> Answer {
     Answer::Object(ObjectAnswer { code: 201, kind: Some(kind.clone()), object: ObjectBody::Value(object) })
 }
 
-/// `Status: Success` with 201, the answer of what is done and not kept.
+/// `Status: Success` with 201, the response to an action that stores no object.
 fn done() -> Answer {
     let mut status = Status::success(None);
     status.code = 201;

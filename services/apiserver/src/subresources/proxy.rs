@@ -25,7 +25,7 @@ use crate::outbound::dial::is_global_unicast;
 use crate::outbound::service::ready;
 use crate::rest::held;
 
-/// What stands for something else in a path, and is encoded as upstream's is.
+/// The characters that are percent-encoded in a path, as in upstream.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -42,7 +42,7 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'@');
 
 impl Subresources {
-    /// Answers a request to a proxy.
+    /// Serves a proxy request.
     pub(super) async fn proxy(&self, context: &Context, asked: &HttpRequest, payload: Payload) -> HttpResponse {
         let rest: Rest = Rc::new(Cell::new(Some(payload)));
         let located = match self.admit_stream(context, &with_query(context, asked)).await {
@@ -70,7 +70,7 @@ impl Subresources {
                     let port = port
                         .parse()
                         .map_err(|_| Status::bad_request(format!("invalid node request {}", quote(&info.name))))?;
-                    // At its own port is the kubelet, whatever the scheme; at others is somebody else.
+                    // The kubelet's own port is the kubelet, whatever the scheme. Any other port is a different server.
                     if port != location.port {
                         location = Location { port, tls: scheme == "https", stranger: true, ..location };
                     }
@@ -98,8 +98,8 @@ impl Subresources {
         }
     }
 
-    /// The address of an endpoint that is a Pod of this namespace, which has that address: an EndpointSlice alone sends
-    /// nobody anywhere.
+    /// Returns an endpoint's address if it refers to a Pod in this namespace that has that address. An EndpointSlice
+    /// alone is not trusted as a proxy target.
     fn pod_behind(&self, namespace: &str, endpoint: &Value) -> Option<String> {
         let address = endpoint["addresses"][0].as_str()?;
         let target = &endpoint["targetRef"];
@@ -115,7 +115,7 @@ impl Subresources {
         let missing = || Status::unknown_resource();
         let kinds = self.inner.cache.kinds();
         let services = kinds.by_resource("", "v1", "services").ok_or_else(missing)?;
-        // Only a number has to be looked up; a name is what the endpoints' port is named.
+        // Only a port number needs a lookup. A name already matches the endpoints' port name.
         let port_name = match port.unwrap_or_default().parse::<i64>() {
             Ok(number) => {
                 let service = self.inner.objects.get(&services, namespace, name).await?.value();
@@ -142,7 +142,7 @@ impl Subresources {
     }
 }
 
-/// Sends the request on, to the path `behind` at the location, and answers with what comes back.
+/// Forwards the request to the path `behind` at the location, and returns the backend's response.
 async fn forward(
     kubelets: &Kubelets,
     location: &Location,
@@ -156,7 +156,7 @@ async fn forward(
     let query = query(asked);
     let is_read = matches!(asked.method().as_str(), "GET" | "HEAD");
     if is_read && Upgrade::asked(asked).is_none() && behind.is_empty() {
-        // Relative links of a page need a path that ends.
+        // A page's relative links need a trailing slash.
         let mut moved = HttpResponse::MovedPermanently();
         return Ok(moved.insert_header(("Location", format!("{}/{query}", asked.path()))).finish());
     }
@@ -174,7 +174,7 @@ async fn forward(
     pass(onward, context, asked, rest, send).await
 }
 
-/// The path `behind` the proxy as the backend is asked for it, encoded anew. It ends with a slash if that of the request does.
+/// Returns the re-encoded backend path for `behind`. It ends with a slash if the request's path does.
 fn path(info: &RequestInfo, behind: &str) -> String {
     let mut path = String::from("/");
     path.extend(percent_encoding::utf8_percent_encode(behind.strip_prefix('/').unwrap_or(behind), PATH));
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!(behind(&format!("{pod}/a/b")), "/a/b");
         assert_eq!(behind(&format!("{pod}/a/b/")), "/a/b/");
         assert_eq!(behind(&format!("{pod}/a b?c%/x;y=z")), "/a%20b%3Fc%25/x;y=z");
-        // What a webhook made of it.
+        // A path that a webhook has changed.
         let info = RequestInfo::parse("GET", &format!("{pod}/a"), false, None);
         assert_eq!(super::path(&info, "/b c"), "/b%20c");
         assert_eq!(super::path(&info, "b"), "/b");

@@ -19,11 +19,11 @@ use crate::config::Config;
 use crate::contract::UserInfo;
 use crate::subresources::streams::subpath;
 
-/// Whether the client of a connection showed a certificate.
+/// Whether the connection's client presented a certificate.
 #[derive(Clone, Copy)]
 struct Shown(bool);
 
-/// Tells what it was asked.
+/// Echoes the request.
 async fn backend(http: HttpRequest, mut payload: Payload) -> HttpResponse {
     if Upgrade::asked(&http).is_some() {
         let mut response = HttpResponse::SwitchingProtocols();
@@ -54,7 +54,7 @@ struct Proxied {
     _dir: tempfile::TempDir,
 }
 
-/// A door that leads to the backend, and has a certificate of its own for kubelets.
+/// Starts a listener that proxies to the backend, and has a client certificate for kubelets.
 async fn start() -> Proxied {
     let dir = tempfile::tempdir().unwrap();
     let (ours, theirs) = (Pki::open(&dir.path().join("ours")).unwrap(), Pki::open(&dir.path().join("theirs")).unwrap());
@@ -117,7 +117,7 @@ async fn start() -> Proxied {
 const PROXY: &str = "/api/v1/namespaces/a/services/https:s:/proxy";
 
 impl Proxied {
-    /// One exchange on a connection of its own, as text.
+    /// Sends one request on a new connection, and returns the response as text.
     async fn ask(&self, head: &str, body: &[u8]) -> String {
         let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", self.port)).await.unwrap();
         let head = format!("{head}\r\nhost: api\r\nconnection: close\r\n\r\n");
@@ -168,7 +168,7 @@ fn methods_and_bodies_are_the_clients() {
         assert!(options.contains("OPTIONS / 0\n"), "{options}");
         let head = proxied.ask(&format!("HEAD {PROXY}/ HTTP/1.1"), b"").await;
         assert!(head.starts_with("HTTP/1.1 200 ") && head.ends_with("\r\n\r\n"), "{head}");
-        // More than any object may have.
+        // Larger than the limit for objects.
         let large = vec![b'x'; 5 << 20];
         let put = proxied.ask(&format!("PUT {PROXY}/f HTTP/1.1\r\ncontent-length: {}", large.len()), &large).await;
         assert!(put.contains(&format!("PUT /f {}\n", large.len())), "{put}");

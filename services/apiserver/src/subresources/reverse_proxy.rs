@@ -25,7 +25,7 @@ use crate::auth::websocket::forget_token;
 use crate::contract::Context;
 use crate::outbound::dial::{Body, empty};
 
-/// Headers that end at each hop.
+/// The hop-by-hop headers.
 const HOP_BY_HOP: [&str; 9] = [
     "connection",
     "keep-alive",
@@ -37,23 +37,23 @@ const HOP_BY_HOP: [&str; 9] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// How the names of headers begin that say who asks. They are meant for us, and would be believed behind us.
+/// The prefixes of identity headers. They are meant for this server, and a backend would trust them.
 const IDENTITY: [&str; 3] = ["authorization", "impersonate-", "x-remote-"];
 
-/// What nobody has read of the request's body.
+/// The unread rest of the request's body.
 pub(super) type Rest = Rc<Cell<Option<Payload>>>;
 
-/// Where a request goes on to.
+/// The target of a proxied request.
 pub(super) struct ProxyTarget {
-    /// Path and query there.
+    /// The backend path and query.
     pub(super) path: String,
-    /// Host and port there.
+    /// The backend host and port.
     pub(super) authority: String,
-    /// What stands in front of its paths here.
+    /// The prefix of the backend's paths on this server.
     pub(super) prefix: String,
-    /// The headers that go with it.
+    /// The headers to send.
     pub(super) headers: HeaderMap,
-    /// How fast it may be once it is upgraded.
+    /// The bandwidth limit after an upgrade.
     pub(super) pace: Pace,
 }
 
@@ -63,7 +63,7 @@ pub(super) fn query(asked: &HttpRequest) -> String {
     if query.is_empty() { String::new() } else { format!("?{query}") }
 }
 
-/// Passes the request on by `send`, and what comes back, both as they are.
+/// Forwards the request with `send`, and returns the response, both unchanged.
 pub(super) async fn pass(
     onward: ProxyTarget,
     context: &Context,
@@ -97,7 +97,7 @@ pub(super) async fn pass(
         empty()
     };
     let answer = send(method, &onward.path, headers, body).await.map_err(|status| {
-        // The kubelets' words are others; what is not allowed stays so.
+        // Dial errors are worded differently for proxies than for kubelets. Other errors stay unchanged.
         match status.message.strip_prefix("error dialing backend: ") {
             Some(why) => Status::service_unavailable(format!("error trying to reach service: {why}")),
             None => status,
@@ -117,7 +117,8 @@ pub(super) async fn pass(
         }
         code if code >= 400 => {
             let mut refused = answered(answer, &onward, context, asked);
-            // Actix writes no chunks to who asked for an upgrade: a body of unknown length ends with the connection.
+            // Actix does not use chunked encoding after an upgrade request, so a body of unknown length ends with the
+            // connection.
             refused.head_mut().no_chunking(true);
             Ok(refused)
         }
@@ -125,7 +126,7 @@ pub(super) async fn pass(
     }
 }
 
-/// The headers that go on.
+/// The headers to forward.
 pub(super) fn passed(asked: &HttpRequest, reads: impl Fn(&str) -> bool) -> HeaderMap {
     let text = |value: &actix_web::http::header::HeaderValue| value.to_str().unwrap_or_default().to_ascii_lowercase();
     let named: Vec<String> = asked.headers().get_all("connection").map(text).collect();
@@ -143,7 +144,7 @@ pub(super) fn passed(asked: &HttpRequest, reads: impl Fn(&str) -> bool) -> Heade
             headers.append(name, value);
         }
     }
-    // HTTP/2 has the host elsewhere.
+    // HTTP/2 carries the host in a pseudo-header.
     if let Ok(host) = HeaderValue::from_str(asked.connection_info().host())
         && !headers.contains_key(http::header::HOST)
     {
@@ -153,19 +154,19 @@ pub(super) fn passed(asked: &HttpRequest, reads: impl Fn(&str) -> bool) -> Heade
     headers
 }
 
-/// Whether a body comes with the request.
+/// Whether the request has a body.
 fn has_body(asked: &HttpRequest) -> bool {
     let headers = asked.headers();
     if let Some(length) = headers.get("content-length") {
         return length.as_bytes() != b"0";
     }
-    // HTTP/2 need not say so beforehand.
+    // HTTP/2 need not announce a body.
     let silent = asked.version() == actix_web::http::Version::HTTP_2
         && matches!(asked.method().as_str(), "POST" | "PUT" | "PATCH" | "DELETE");
     silent || headers.contains_key("transfer-encoding")
 }
 
-/// The request's body, a piece at a time. What the backend does not want is left as the rest.
+/// Streams the request's body. Whatever the backend does not read remains in `rest`.
 fn pump(rest: Rest) -> Body {
     let (sender, pieces) = mpsc::channel(1);
     // The payload is bound to this thread.
@@ -188,7 +189,7 @@ fn pump(rest: Rest) -> Body {
     StreamBody::new(ReceiverStream::new(pieces)).boxed_unsync()
 }
 
-/// The backend's answer as ours.
+/// Converts the backend's response to this server's.
 fn answered(
     answer: http::Response<Incoming>,
     onward: &ProxyTarget,
@@ -219,7 +220,7 @@ fn answered(
         .try_filter_map(|frame| async { Ok::<Option<Bytes>, hyper::Error>(frame.into_data().ok()) })
         .map(|piece| piece.map_err(std::io::Error::other));
     let mut response = match page {
-        // `streaming` would say what kind of body it is, where only the backend knows.
+        // `streaming` would set a content type, which only the backend knows.
         Some(page) => response.body(actix_web::body::BodyStream::new(page.pass(pieces))),
         None => response.body(actix_web::body::BodyStream::new(pieces)),
     };
@@ -227,7 +228,7 @@ fn answered(
     response
 }
 
-/// The page that comes with these headers, if its links have to be led through the proxy.
+/// Returns the page for a response with these headers, if its links must be rewritten for the proxy.
 fn page(headers: &HeaderMap, onward: &ProxyTarget, asked: &HttpRequest) -> Option<Page> {
     if onward.prefix.is_empty() || asked.method().as_str() == "HEAD" {
         return None;
@@ -237,7 +238,7 @@ fn page(headers: &HeaderMap, onward: &ProxyTarget, asked: &HttpRequest) -> Optio
     Page::of(headers, Box::new(move |link| rewritten(link, &backend, &host, &prefix)))
 }
 
-/// Adds the headers that a backend set, but for those of its connection.
+/// Copies the backend's headers, except the hop-by-hop ones.
 fn copy<B>(from: &HeaderMap, to: &mut HttpResponse<B>) {
     use actix_web::http::header;
     let known: Vec<HeaderName> =
@@ -252,7 +253,7 @@ fn copy<B>(from: &HeaderMap, to: &mut HttpResponse<B>) {
     }
 }
 
-/// Where a redirection of the backend's leads through the proxy, if it would lead past it.
+/// Rewrites a backend's redirect to go through the proxy, if it would bypass it.
 fn rewritten(target: &str, backend: &str, host: &str, prefix: &str) -> Option<String> {
     let behind = target.find("//").filter(|at| *at == 0 || target[..*at].ends_with(':')).map_or(0, |at| at + 2);
     let end = target[behind..].find(['/', '?', '#']).map_or(target.len(), |at| behind + at);
@@ -262,7 +263,7 @@ fn rewritten(target: &str, backend: &str, host: &str, prefix: &str) -> Option<St
     if elsewhere || !path.starts_with('/') {
         return None;
     }
-    // Who names us by the name that the client used may go on doing so.
+    // Keep the origin if it is the host that the client used.
     let origin = if there == host { origin } else { "" };
     let through = if path.starts_with(prefix) { "" } else { prefix };
     Some(format!("{origin}{through}{path}"))
@@ -287,7 +288,7 @@ mod tests {
         }
     }
 
-    /// What a DELETE says in its body may be that nothing is to be deleted.
+    /// A DELETE's body may specify that nothing is to be deleted.
     #[test]
     fn http2_need_not_announce_a_body() {
         for (method, has) in [(Method::DELETE, true), (Method::POST, true), (Method::GET, false)] {

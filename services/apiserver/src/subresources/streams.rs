@@ -15,7 +15,7 @@ use crate::contract::{Context, Request, RequestInfo};
 use crate::input::options::flag;
 
 impl Subresources {
-    /// Asks them. What they see of the stream is its options, as an object; the answer is what they made of it.
+    /// Runs admission for a stream. Plugins see its options as an object, and the result is the admitted options.
     pub(super) async fn admit_stream(&self, context: &Context, request: &Request) -> Result<Value, Status> {
         let info = &context.info;
         let kinds = self.inner.cache.kinds();
@@ -42,7 +42,7 @@ impl Subresources {
     }
 }
 
-/// `PodExecOptions` and its like, out of the path and the query. Each type takes what it has fields for.
+/// Builds `PodExecOptions` and similar types from the path and query. Each type takes only the fields it has.
 fn options(gvk: &GroupVersionKind, request: &Request) -> Result<Value, Status> {
     let kind = connect::options(gvk).ok_or_else(Status::unknown_resource)?;
     let mut options = Map::new();
@@ -73,7 +73,7 @@ fn ports(request: &Request) -> Result<Vec<u16>, Status> {
     request.params("ports").flat_map(|list| list.split(',')).map(read).collect()
 }
 
-/// What of a path is behind that of the subresource; empty if nothing is, not even a slash.
+/// The part of the path after the subresource; empty if there is none, not even a slash.
 pub(super) fn subpath(info: &RequestInfo) -> String {
     let mut path = String::new();
     for part in info.parts.get(3..).unwrap_or_default() {
@@ -90,7 +90,7 @@ pub(super) fn subpath(info: &RequestInfo) -> String {
 mod tests {
     use super::*;
 
-    /// The options of this kind that a query makes.
+    /// Builds the options of this kind from a query.
     fn asked(kind: &str, query: &[(&str, &str)]) -> Result<Value, String> {
         let query = query.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         let request = Request { query, ..Request::default() };
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(asked("PodAttachOptions", &query).unwrap(), expected, "nothing is run there");
     }
 
-    /// As upstream's `Convert_Slice_string_To_Slice_int32` reads them.
+    /// Parsed like upstream's `Convert_Slice_string_To_Slice_int32`.
     #[test]
     fn ports_are_numbers() {
         let ports = |list: &str| asked("PodPortForwardOptions", &[("ports", list), ("ports", "82")]);

@@ -7,7 +7,7 @@ use trireme_machinery::status::Status;
 
 use crate::describe::describe;
 
-/// What each row carries beside its cells.
+/// What each row includes besides its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum IncludeObject {
     /// Nothing.
@@ -31,8 +31,8 @@ impl IncludeObject {
     }
 }
 
-/// A Table of `objects` in `version` of meta.k8s.io (`v1` or `v1beta1`), without list metadata. Of each object no more is kept
-/// than its row.
+/// A Table of `objects` in `version` of meta.k8s.io (`v1` or `v1beta1`), without list metadata. Only each object's row
+/// is retained.
 #[must_use]
 pub(crate) fn render(
     kind: &Kind,
@@ -90,7 +90,7 @@ pub(crate) fn partial(mut object: Value, version: &str) -> Value {
     out.insert("apiVersion".into(), json!(format!("meta.k8s.io/{version}")));
     let mut metadata = object.get_mut("metadata").map_or_else(|| json!({}), Value::take);
     if object["kind"] == "DaemonSet" && object["apiVersion"] == "apps/v1" {
-        // It is a field that upstream shows as an annotation of the object, and of nothing less.
+        // Upstream exposes this field as an annotation only on the full object.
         remove_annotation(&mut metadata, "deprecated.daemonset.template.generation");
     }
     out.insert("metadata".into(), metadata);
@@ -120,7 +120,7 @@ mod tests {
         let counter = "deprecated.daemonset.template.generation";
         assert_eq!(metadata("apps/v1", json!({counter: "1"})), json!({}));
         assert_eq!(metadata("apps/v1", json!({counter: "1", "a": "b"})), json!({"annotations": {"a": "b"}}));
-        // Custom resources may be called so too, and theirs is an annotation like any other.
+        // A custom resource may have the same kind name. Its annotation is an ordinary one.
         let others = json!({counter: "1"});
         assert_eq!(metadata("apps.kruise.io/v1alpha1", others.clone()), json!({"annotations": others}));
     }

@@ -5,16 +5,16 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// The claims of a token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claims {
-    /// Whom it is for.
+    /// The audiences.
     #[serde(default, deserialize_with = "one_or_many")]
     pub(crate) aud: Vec<String>,
-    /// When it ends.
+    /// When it expires.
     #[serde(default)]
     pub(crate) exp: i64,
     /// When it was issued.
     #[serde(default)]
     pub(crate) iat: i64,
-    /// Who issued it.
+    /// The issuer.
     #[serde(default)]
     pub(crate) iss: String,
     /// Its id.
@@ -23,7 +23,7 @@ pub(crate) struct Claims {
     /// What it is bound to.
     #[serde(rename = "kubernetes.io", default)]
     pub(crate) kubernetes: Binding,
-    /// When it begins.
+    /// When it becomes valid.
     #[serde(default)]
     pub(crate) nbf: i64,
     /// The user name.
@@ -31,14 +31,14 @@ pub(crate) struct Claims {
     pub(crate) sub: String,
 }
 
-/// The objects without which a token is worth nothing.
+/// The objects that must exist for a token to be valid.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Binding {
-    /// The namespace of all but the node.
+    /// The namespace of all objects except the node.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) namespace: String,
-    /// The node it is bound to; of a pod's token, the node of the pod.
+    /// The node it is bound to; for a pod's token, the pod's node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<Reference>,
     /// The pod it is bound to.
@@ -47,9 +47,9 @@ pub(crate) struct Binding {
     /// The secret it is bound to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<Reference>,
-    /// The account it speaks for.
+    /// The service account it authenticates as.
     pub(crate) serviceaccount: Reference,
-    /// From when on its use is noted, because it lives longer than was asked for.
+    /// The time after which its use is reported, because its lifetime was extended beyond the requested one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) warnafter: Option<i64>,
 }

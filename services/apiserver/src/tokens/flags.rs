@@ -6,7 +6,7 @@ use super::{SigningKey, VerifyingKey};
 use crate::config::Config;
 use crate::error::Error;
 
-/// The API server's own audiences: those it was given, else its issuers.
+/// The API server's own audiences: the configured ones, or else its issuers.
 #[must_use]
 pub(crate) fn audiences(config: &Config) -> Vec<String> {
     if config.api_audiences.is_empty() { config.service_account_issuer.clone() } else { config.api_audiences.clone() }

@@ -18,13 +18,13 @@ use super::keys::SigningKey;
 use crate::contract::user::service_account_name;
 use crate::contract::{Context, Objects, Stored};
 
-/// The shortest life of a token.
+/// The minimum lifetime of a token.
 const SHORTEST: i64 = 10 * 60;
-/// The longest life of a token.
+/// The maximum lifetime of a token.
 const LONGEST: i64 = 1 << 32;
-/// The life that a Pod's own volume asks for, by which it is known.
+/// The lifetime that a Pod's projected token volume requests, which identifies such tokens.
 const PROJECTED: i64 = 3607;
-/// What such a token gets instead, for clients that never read it again.
+/// The lifetime that such a token gets instead, for clients that never reload it.
 const EXTENDED: i64 = 365 * 24 * 3600;
 
 /// Issues tokens.
@@ -43,15 +43,15 @@ pub(crate) struct Issuer {
 
 /// How tokens are issued.
 pub(crate) struct Terms {
-    /// What signs.
+    /// The signing key.
     pub(crate) key: SigningKey,
-    /// Who issues.
+    /// The issuer name.
     pub(crate) issuer: String,
-    /// The audiences of a token that names none.
+    /// The default audiences.
     pub(crate) audiences: Vec<String>,
-    /// The longest life; zero for no limit.
+    /// The maximum lifetime; zero for no limit.
     pub(crate) longest: Duration,
-    /// Whether tokens of Pods' own volumes get a year.
+    /// Whether the tokens of Pods' projected volumes are extended to a year.
     pub(crate) extend: bool,
 }
 
@@ -74,7 +74,7 @@ impl Issuer {
         })
     }
 
-    /// Completes a TokenRequest for a service account, and checks it. Answers the account.
+    /// Completes and validates a TokenRequest for a service account. Returns the account.
     pub(crate) async fn complete(
         &self,
         context: &Context,
@@ -131,7 +131,7 @@ impl Issuer {
         Ok(account)
     }
 
-    /// Answers a TokenRequest for `account` that was completed.
+    /// Issues the token for a completed TokenRequest of `account`.
     pub(crate) async fn issue(&self, context: &Context, account: &Stored, mut request: Value) -> Result<Value, Status> {
         let mut life = life(&request);
         if self.longest > 0 && life > self.longest {
@@ -171,7 +171,7 @@ impl Issuer {
         Ok(request)
     }
 
-    /// What the token of `account` is bound to.
+    /// Resolves the objects that a token of `account` is bound to.
     async fn bind(&self, account: &Stored, reference: &Value) -> Result<Binding, Status> {
         let mut binding =
             Binding { namespace: account.namespace.to_string(), serviceaccount: refer(account), ..Binding::default() };
@@ -225,7 +225,7 @@ impl Issuer {
     }
 }
 
-/// For how many seconds a TokenRequest wants a token.
+/// The lifetime that a TokenRequest requests, in seconds.
 fn life(request: &Value) -> i64 {
     request["spec"]["expirationSeconds"].as_i64().unwrap_or(3600)
 }

@@ -13,7 +13,7 @@ struct Header {
     alg: String,
     #[serde(default)]
     kid: String,
-    /// Extensions that whoever reads the token has to understand; we know none.
+    /// Extensions that a reader of the token must understand. None are supported.
     #[serde(default)]
     crit: Option<Vec<String>>,
 }
@@ -28,18 +28,18 @@ pub(crate) fn encode(claims: &impl Serialize, key: &SigningKey) -> Result<String
     Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
-/// The claims, without asking whether to believe them.
+/// Returns the claims without verifying them.
 pub(crate) fn peek<T: DeserializeOwned>(token: &str) -> Option<T> {
     part(token.split('.').nth(1)?)
 }
 
-/// A signed token taken apart. Nobody has said yet that it is to be believed.
+/// A parsed token whose signature has not been verified.
 pub(crate) struct Signed<'t> {
-    /// How it is signed.
+    /// The signature algorithm.
     pub(crate) algorithm: String,
     /// The key that signed it; empty if it names none.
     pub(crate) key_id: String,
-    /// What is signed.
+    /// The signed part.
     pub(crate) message: &'t str,
     /// The signature.
     pub(crate) signature: Vec<u8>,
@@ -47,7 +47,7 @@ pub(crate) struct Signed<'t> {
 }
 
 impl<'t> Signed<'t> {
-    /// Takes a token apart.
+    /// Parses a token.
     pub(crate) fn read(token: &'t str) -> Result<Self, String> {
         let (message, signature) = token.rsplit_once('.').ok_or("not a signed token")?;
         let (header, claims) = message.split_once('.').ok_or("not a signed token")?;

@@ -51,7 +51,7 @@ pub(crate) struct VerifyingKey {
     pub(crate) algorithm: Algorithm,
     /// Its id: the hash of its DER form.
     pub(crate) id: String,
-    /// P-256: the point; RSA: PKCS#1.
+    /// The point for P-256, or PKCS#1 for RSA.
     public: Vec<u8>,
 }
 

@@ -14,14 +14,15 @@ const CONFIGURATION_PATH: &str = "/.well-known/openid-configuration";
 /// The media type of a key set.
 const JWKS_TYPE: &str = "application/jwk-set+json";
 
-/// The OpenID documents, for whoever verifies our tokens.
+/// The OpenID documents for external verifiers of service account tokens.
 pub(crate) struct OpenId {
     configuration: Option<String>,
     keys: Option<String>,
 }
 
 impl OpenId {
-    /// The documents of the keys in the flags; `address` is where they are served, if the flags don't say.
+    /// Builds the documents for the keys in the flags. `address` is where they are served, unless the flags specify
+    /// that.
     #[must_use]
     pub(crate) fn new(config: &Config, address: &str) -> Self {
         let keys = verifying_keys(config).ok().filter(|keys| !keys.is_empty());

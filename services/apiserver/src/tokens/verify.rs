@@ -16,10 +16,10 @@ use crate::contract::user::{extra, quoted_list, service_account_groups, service_
 use crate::contract::{Authenticated, Reader, UserInfo};
 use crate::lookup_cache::LookupCache;
 
-/// By how much clocks may differ, and how long an object that is being deleted still vouches.
+/// The allowed clock skew, and how long a token stays valid while its object is being deleted.
 const LEEWAY: i64 = 60;
 
-/// How many tokens are remembered whose signature was found good. Components keep theirs for an hour.
+/// The maximum number of cached tokens with a verified signature. Components use a token for an hour.
 const REMEMBERED: usize = 4096;
 
 /// Verifies service account tokens against keys and the watch cache.
@@ -32,7 +32,7 @@ pub(crate) struct ServiceAccountTokens {
     pods: Arc<Kind>,
     secrets: Arc<Kind>,
     nodes: Arc<Kind>,
-    /// Claims by the token's digest. A signature stays good; everything else about a token is judged each time.
+    /// Claims by token digest. A signature stays valid; everything else is checked on each use.
     signed: LookupCache<Arc<Claims>, [u8; 32]>,
 }
 
@@ -60,7 +60,7 @@ impl ServiceAccountTokens {
         })
     }
 
-    /// The user a token proves to one of `wanted` audiences (none means our own).
+    /// Authenticates a token for one of the `wanted` audiences (if empty, the API server's own).
     pub(crate) fn authenticate(&self, token: &str, wanted: &[String]) -> Result<Authenticated, String> {
         self.authenticate_at(token, wanted, jiff::Timestamp::now().as_second())
     }
@@ -108,7 +108,7 @@ impl ServiceAccountTokens {
         Ok(Authenticated { user: user(&claims)?, audiences })
     }
 
-    /// The claims of a token that we issued.
+    /// Returns the claims of a token that this cluster issued.
     fn signed(&self, token: &str) -> Result<Arc<Claims>, String> {
         let digest: [u8; 32] = Sha256::digest(token).into();
         if let Some(claims) = self.signed.get(&digest) {
@@ -123,7 +123,7 @@ impl ServiceAccountTokens {
         Ok(claims)
     }
 
-    /// Checks that everything the token is bound to is there and is the same as when it was issued.
+    /// Checks that every object the token is bound to still exists and is the same as when it was issued.
     fn check_bound(&self, claims: &Claims, now: i64) -> Result<(), String> {
         let bound = &claims.kubernetes;
         let account = &bound.serviceaccount;

@@ -23,15 +23,15 @@ use crate::lookup_cache::LookupCache;
 use crate::outbound::dial::authority;
 use crate::outbound::trust;
 
-/// How long a webhook may take for which nobody has set a time.
+/// The default webhook timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-/// A longer answer is not read.
+/// The maximum response size.
 const LONGEST: usize = 64 << 20;
-/// So much of an answer that is no JSON is told.
+/// How much of a non-JSON response is included in the error.
 const TOLD: usize = 2048;
-/// Connections to so many webhooks are kept.
+/// The maximum number of webhooks with cached connections.
 const MOST: usize = 200;
-/// What they know us as.
+/// The user agent sent to webhooks.
 const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-apiserver-admission");
 
 type Http = Client<HttpsConnector, Full<Bytes>>;
@@ -41,16 +41,16 @@ type Http = Client<HttpsConnector, Full<Bytes>>;
 pub(crate) struct Clients {
     reader: Arc<dyn Reader>,
     identities: Arc<Identities>,
-    /// One for each target and what it is shown: they differ in whom they believe, and in who we are.
+    /// One client per target and credentials, since they differ in trusted CAs and client identity.
     known: Arc<LookupCache<Http, (Target, Shown)>>,
 }
 
-/// Why there is no answer.
+/// Why a call failed.
 #[derive(Debug)]
 pub(super) struct Failure {
-    /// In the words that people know from Kubernetes.
+    /// The message, in Kubernetes' wording.
     pub(super) why: String,
-    /// Whether the next try may go better.
+    /// Whether a retry may succeed.
     pub(super) passes: bool,
 }
 
@@ -63,20 +63,20 @@ impl From<String> for Failure {
 // === impl Clients ===
 
 impl Clients {
-    /// Finds the endpoints of Services in the cache.
+    /// Creates clients that resolve Service endpoints from the cache.
     #[must_use]
     pub(crate) fn new(reader: Arc<dyn Reader>) -> Self {
         Self { reader, identities: Arc::default(), known: Arc::new(LookupCache::new(MOST)) }
     }
 
-    /// The same as somebody: without, webhooks don't know who calls.
+    /// Returns clients that present these credentials. Without them, calls are anonymous.
     #[must_use]
     pub(crate) fn identified(&self, identities: Identities) -> Self {
         Self { identities: Arc::new(identities), ..self.clone() }
     }
 
-    /// Posts a body and reads the answer; why there is none is told in words. The webhook is told in its URL how long it may take,
-    /// if `tell` says so.
+    /// Posts a body and parses the response, or returns an error message. If `tell` is set, the URL includes the
+    /// timeout.
     pub(crate) async fn post<T: DeserializeOwned>(
         &self,
         target: &Target,
@@ -88,7 +88,7 @@ impl Clients {
         deep::from_slice(&body).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))
     }
 
-    /// The same without a look at the answer.
+    /// Posts a body and returns the unparsed response.
     pub(super) async fn answer(
         &self,
         target: &Target,
@@ -170,7 +170,8 @@ impl Clients {
         let own = own.transpose().map_err(|error| error.to_string())?;
         let tls = client_config_with(verifier, own.as_ref(), &[]).map_err(|error| error.to_string())?;
         let name = target.service.as_ref().map(|service| service.host()).or_else(|| manner.name.clone());
-        // One connection a request: HTTP/2 would send all of them to the endpoint that answered first.
+        // Use one connection per concurrent request. HTTP/2 would send all of them to the endpoint that responded
+        // first.
         let way = Https { name, patience: TIMEOUT, plain: manner.plain, http2: false };
         let connector = way.connector(Arc::unwrap_or_clone(tls)).map_err(|error| error.to_string())?;
         let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);

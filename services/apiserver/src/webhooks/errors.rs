@@ -6,7 +6,7 @@ use std::io;
 use rustls::CertificateError;
 use rustls_pki_types::ServerName;
 
-/// Why a request to `address` got no answer.
+/// Describes why a request to `address` got no response.
 pub(super) fn reason(error: &(dyn Error + 'static), address: &str) -> String {
     let mut at = error;
     loop {
@@ -30,7 +30,7 @@ pub(super) fn reason(error: &(dyn Error + 'static), address: &str) -> String {
     }
 }
 
-/// Whether the other end broke the connection: it may be another one the next time.
+/// Whether the peer reset the connection. A retry may reach another endpoint.
 pub(super) fn is_reset(error: &(dyn Error + 'static)) -> bool {
     let mut at = Some(error);
     while let Some(error) = at {
@@ -42,7 +42,7 @@ pub(super) fn is_reset(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
-/// What an error comes from. One of input and output wraps others that its source does not name.
+/// Returns an error's cause. An I/O error wraps errors that its `source` does not return.
 fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         Some(inner) => Some(inner),

@@ -12,17 +12,17 @@ use base64::engine::general_purpose::STANDARD;
 use super::Target;
 use super::kubeconfig::{self, File, User, either};
 
-/// The users that there are; towards a webhook that nobody is named for we are nobody.
+/// The configured users. Calls to a webhook that no user matches are anonymous.
 #[derive(Default)]
 pub(crate) struct Identities {
     users: HashMap<String, User>,
-    /// The user of the current context, for those that no name is for.
+    /// The current context's user, for webhooks that no name matches.
     current: Option<String>,
-    /// Where the paths of files begin.
+    /// The base directory of relative paths.
     base: PathBuf,
 }
 
-/// What a webhook is shown.
+/// The credentials presented to a webhook.
 #[derive(Default, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Shown {
     /// A certificate and its key, as PEM.
@@ -37,7 +37,7 @@ impl Identities {
     /// Reads a kubeconfig.
     ///
     /// # Errors
-    /// It can't be read, is none, or wants what is not done here.
+    /// The file is unreadable, is not a kubeconfig, or uses an unsupported feature.
     pub(crate) fn load(path: &Path) -> Result<Self, String> {
         kubeconfig::load(path, |file, base| Ok(Self::of(file, base)))
     }
@@ -49,12 +49,12 @@ impl Identities {
         Self { users, current: current.map(|named| named.context.user), base }
     }
 
-    /// One user for whomever we call.
+    /// Uses one user for every webhook.
     pub(super) fn only(user: User, base: PathBuf) -> Self {
         Self { users: HashMap::from([("*".to_owned(), user)]), current: None, base }
     }
 
-    /// What a webhook is shown.
+    /// Returns the credentials for a webhook.
     pub(super) fn towards(&self, target: &Target) -> Result<Shown, String> {
         match self.user(&target.authority()) {
             Some(user) => shown(user, &self.base),
@@ -76,7 +76,7 @@ impl Identities {
     }
 }
 
-/// What a user shows.
+/// Loads a user's credentials.
 fn shown(user: &User, base: &Path) -> Result<Shown, String> {
     let certificate = either(&user.client_certificate_data, &user.client_certificate, base)?;
     let key = either(&user.client_key_data, &user.client_key, base)?;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) use trireme_service::kubeconfig::{Cluster, Context, File, User, either};
 
-/// Makes something of a file, and of where the paths in it begin. What is wrong is told with the file's path.
+/// Loads a file and passes it to `make` with the base directory of its paths. Errors include the file's path.
 pub(super) fn load<T>(path: &Path, make: impl FnOnce(File, PathBuf) -> Result<T, String>) -> Result<T, String> {
     let base = path.parent().unwrap_or(Path::new("")).to_owned();
     let text = std::fs::read(path).map_err(|error| error.to_string());
@@ -12,7 +12,7 @@ pub(super) fn load<T>(path: &Path, make: impl FnOnce(File, PathBuf) -> Result<T,
     made.map_err(|why| format!("{}: {why}", path.display()))
 }
 
-/// Reads one. What it wants and is not done here is refused.
+/// Parses a kubeconfig, rejecting unsupported features.
 fn read(text: &[u8]) -> Result<File, String> {
     let file = File::parse(text)?;
     for named in &file.users {

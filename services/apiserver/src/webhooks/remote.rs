@@ -15,36 +15,36 @@ use super::kubeconfig::{self, Cluster, Context, File, either};
 use super::target::ConnectionOptions;
 use super::{Clients, Identities, Target};
 
-/// How often it is tried.
+/// The maximum number of attempts.
 const TRIES: usize = 5;
-/// What each pause is of the one before, and how much longer it may be by chance.
+/// The backoff factor and the jitter.
 const GROWTH: f64 = 1.5;
 const CHANCE: f64 = 0.2;
-/// The first pause is no longer.
+/// The upper limit of the initial backoff.
 const LONGEST: Duration = Duration::from_secs(3600);
 
-/// Such a server. Cheap to clone.
+/// A webhook server configured by a kubeconfig. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Remote {
     clients: Clients,
     target: Target,
 }
 
-/// How long one waits for it.
+/// The timeout and retry settings of a call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RetryPolicy {
-    /// How long one try may take.
+    /// The timeout of one attempt.
     pub(crate) once: Duration,
-    /// The pause after the first try.
+    /// The backoff after the first attempt.
     pub(crate) pause: Duration,
-    /// Whether it is tried again whatever was wrong, and not only what passes by itself.
+    /// Whether every error is retried, not only transient ones.
     pub(crate) always: bool,
 }
 
 // === impl Remote ===
 
 impl Remote {
-    /// Reads a kubeconfig; what counts is its current context.
+    /// Reads a kubeconfig, using its current context.
     pub(crate) fn load(clients: &Clients, path: &Path) -> Result<Self, String> {
         kubeconfig::load(path, |file, base| Self::of(clients, file, base))
     }
@@ -68,12 +68,12 @@ impl Remote {
         };
         let target = target(cluster, &base)?;
         let identities = Identities::only(user, base);
-        // Files that are not there are told now.
+        // Report missing files now.
         identities.towards(&target)?;
         Ok(Self { clients: clients.identified(identities), target })
     }
 
-    /// Posts a body until there is an answer, or it was tried often enough.
+    /// Posts a body, retrying until there is a response or the attempts are exhausted.
     pub(crate) async fn ask(&self, body: Bytes, deadline: Instant, patience: &RetryPolicy) -> Result<Bytes, String> {
         let mut pause = patience.pause.min(LONGEST);
         for _ in 1..TRIES {
@@ -98,7 +98,7 @@ impl Remote {
     }
 }
 
-/// What a webhook answered to a review of this kind: its `status`. Null is as good as nothing, as it is in Go.
+/// Parses the `status` of a webhook's response to a review of this kind. Null counts as absent, as it does in Go.
 pub(crate) fn verdict<T: DeserializeOwned>(kind: &str, body: &[u8]) -> Result<T, String> {
     let answer: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     let is_another = answer["kind"].as_str().is_some_and(|found| !found.is_empty() && found != kind);

@@ -4,20 +4,20 @@ use serde::Deserialize;
 use trireme_machinery::go::quote;
 use trireme_machinery::gvk::GroupVersionKind;
 
-/// A review as it comes back.
+/// A review returned by a webhook.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Review<T> {
     api_version: Option<String>,
     kind: Option<String>,
-    /// What the webhook says.
+    /// The webhook's response.
     pub(crate) response: Option<T>,
 }
 
 // === impl Review ===
 
 impl<T> Review<T> {
-    /// Refuses a review of another kind than was sent.
+    /// Rejects a review of another kind than the one sent.
     pub(crate) fn check_kind(&self, wanted: &GroupVersionKind) -> Result<(), String> {
         let found = GroupVersionKind::from_api_version(
             self.api_version.as_deref().unwrap_or_default(),
@@ -27,7 +27,7 @@ impl<T> Review<T> {
     }
 }
 
-/// Refuses the answer to another question.
+/// Rejects a response to a different request.
 pub(crate) fn check_uid(asked: &str, found: Option<&str>) -> Result<(), String> {
     let found = found.unwrap_or_default();
     if found == asked {

@@ -7,32 +7,32 @@ use url::Url;
 
 use crate::outbound::service::ServiceReference;
 
-/// The port of an address that names none.
+/// The default port.
 const HTTPS: u16 = 443;
 
-/// Where a webhook is served, and whom it is believed by: the `clientConfig` of its configuration.
+/// A webhook's location and CA bundle: the `clientConfig` of its configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Target {
-    /// Scheme, host and port, as messages have them.
+    /// The scheme, host and port, as they appear in messages.
     pub(super) origin: String,
     /// The path, beginning with a slash.
     pub(super) path: String,
-    /// The Service that stands for the host.
+    /// The Service that the host refers to.
     pub(super) service: Option<ServiceReference>,
-    /// Whose certificates it may have, as PEM; empty: whom the machine believes.
+    /// The trusted CAs as PEM; if empty, the system's.
     pub(super) authorities: Vec<u8>,
-    /// What else a kubeconfig says of it.
+    /// Further settings from a kubeconfig.
     pub(super) manner: ConnectionOptions,
 }
 
-/// How a server is spoken to that is not one of the API's webhooks.
+/// Connection settings for a server that is not a webhook configured through the API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct ConnectionOptions {
     /// Without TLS.
     pub(super) plain: bool,
-    /// Whoever it is.
+    /// Without certificate verification.
     pub(super) unverified: bool,
-    /// The name that its certificate has to bear, if not that of its address.
+    /// The name that its certificate must have, if not the host's.
     pub(super) name: Option<String>,
 }
 
@@ -74,7 +74,7 @@ impl Target {
         Ok(Self { origin, path, service: None, authorities, manner: ConnectionOptions { plain, ..manner } })
     }
 
-    /// Host and port, which is named always.
+    /// The host and port. The port is always included.
     pub(super) fn authority(&self) -> String {
         let host = self.origin.split_once("://").map_or("", |(_, host)| host);
         // An IPv6 address has colons of its own, in brackets.
@@ -83,13 +83,13 @@ impl Target {
     }
 }
 
-/// Scheme, host and port, if that is not the scheme's own.
+/// The scheme, the host, and the port unless it is the scheme's default.
 fn origin(url: &Url) -> String {
     let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
     format!("{}://{}{port}", url.scheme(), url.host_str().unwrap_or_default())
 }
 
-/// A path without empty parts and without a slash at its end.
+/// Removes empty segments and a trailing slash from a path.
 fn clean(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     format!("/{}", parts.join("/"))

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::auth::test_server::Site;
 
-/// A running webhook. It speaks HTTP without TLS.
+/// A running webhook that serves plain HTTP.
 pub(crate) struct Loopback {
     dir: TempDir,
     site: Site,
@@ -16,7 +16,7 @@ pub(crate) struct Loopback {
 // === impl Loopback ===
 
 impl Loopback {
-    /// Starts one that says this to a document: a code and another document.
+    /// Starts a webhook. `answer` maps each request document to a status code and a response document.
     pub(crate) async fn start(answer: impl Fn(&Value) -> (u16, Value) + Send + Sync + 'static) -> Self {
         let site = Site::plain(move |_, asked| {
             let (code, said) = answer(&read(&asked.body));
@@ -35,17 +35,17 @@ impl Loopback {
         Self { dir, site }
     }
 
-    /// The file that names it.
+    /// The kubeconfig that points to it.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.dir.path().join("kubeconfig")
     }
 
-    /// What was posted to it, in order.
+    /// The documents posted to it, in order.
     pub(crate) fn heard(&self) -> Vec<Value> {
         self.site.asked().iter().map(|asked| read(&asked.body)).collect()
     }
 
-    /// What each caller showed, in order.
+    /// The credentials that each caller presented, in order.
     pub(crate) fn callers(&self) -> Vec<String> {
         self.site.asked().into_iter().map(|asked| asked.authorization).collect()
     }

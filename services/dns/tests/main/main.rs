@@ -1,4 +1,4 @@
-//! What the cluster's names are, and how they go over the wire.
+//! Tests of the cluster's names and of the wire protocol.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests may fail like tests")]
 
 mod names;

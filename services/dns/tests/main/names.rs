@@ -1,18 +1,18 @@
-//! What the specification (DNS-Based Service Discovery 1.1.0) says that a name holds. The numbers are its sections.
+//! Tests the records required by DNS-Based Service Discovery 1.1.0. The numbers are its sections.
 
 use hickory_proto::rr::{Name, RecordType};
 use trireme_dns::zone::PodNames;
 
 use crate::objects::zone;
 
-/// What is said of a name that there is not, and of one that has no such record.
+/// The expected results for a nonexistent name, and for a name without such a record.
 const NXDOMAIN: &[&str] = &["NXDOMAIN"];
 const NODATA: &[&str] = &["NODATA"];
-/// What is said of a name that is not the cluster's.
+/// The expected result for a name outside the cluster.
 const ELSEWHERE: &[&str] = &["ELSEWHERE"];
 
-/// Asks each question (`NAME TYPE`, the cluster's domain left out after a name without a last dot) and compares answers,
-/// each `NAME TTL IN TYPE DATA`, and the additional records after a `+`.
+/// Sends each query (`NAME TYPE`, where a name without a trailing dot omits the cluster's domain) and compares the
+/// answers, each `NAME TTL IN TYPE DATA`, with additional records after a `+`.
 fn check(pod_names: PodNames, cases: &[(&str, &[&str])]) {
     let zone = zone(pod_names);
     let whole = |line: &str| line.replace('@', ".cluster.local.");
@@ -136,7 +136,7 @@ fn a_headless_service() {
             ),
             // 2.4.3
             ("100.0.4.10.in-addr.arpa. PTR", &["100.0.4.10.in-addr.arpa. 5 IN PTR my-pet.headless.default.svc@"]),
-            // Many ask for one name only, and compare it with the Pod's own.
+            // Many clients read only one name, and compare it with the Pod's own.
             (
                 "101.0.4.10.in-addr.arpa. PTR",
                 &[
@@ -176,7 +176,7 @@ fn a_name_for_something_outside() {
     );
 }
 
-/// Case does not matter (2.1), and comes back as it was asked.
+/// Names are case-insensitive (2.1), and the query's case is preserved.
 #[test]
 fn any_case() {
     check(
@@ -189,7 +189,7 @@ fn any_case() {
     );
 }
 
-/// Names above those that hold something are there too (RFC 8020), and none stands for others.
+/// Empty non-terminals exist (RFC 8020), and there are no wildcards.
 #[test]
 fn what_is_between() {
     let soa = "cluster.local. 5 IN SOA ns.dns@ hostmaster@ 1 7200 1800 86400 5";

@@ -1,4 +1,4 @@
-//! The world of the tests: the specification's examples, and what its sentences speak of beyond them.
+//! The test fixtures: the specification's examples, and other cases that its text describes.
 
 use hickory_proto::rr::Name;
 use k8s_openapi::api::core::v1::{Namespace, Pod, Service};

@@ -1,4 +1,4 @@
-//! Questions over real sockets, with a resolver of the test's own behind the server.
+//! Tests queries over real sockets, with a fake upstream resolver.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use trireme_testkit::poll::TIMEOUT;
 
 use crate::objects::zone;
 
-/// A resolver that knows `example.com`, and counts who asks.
+/// A resolver that knows `example.com`, and counts its queries.
 #[derive(Clone, Default)]
 struct Outside {
     asked: Arc<AtomicUsize>,
@@ -140,7 +140,7 @@ async fn the_clusters_names() {
     assert!(head.authoritative && head.recursion_available && head.recursion_desired);
     assert!(found.queries[0].name().eq_case(&Name::from_ascii("KUBERNETES.default.svc.cluster.local.").unwrap()));
 
-    // Absence is told with the zone's SOA, which says how long to keep it (RFC 2308).
+    // A negative response carries the zone's SOA, which sets how long to cache it (RFC 2308).
     for (name, code) in [("kubernetes", ResponseCode::NoError), ("gone", ResponseCode::NXDomain)] {
         let absent = stage.ask(&format!("{name}.default.svc.cluster.local."), RecordType::AAAA).await;
         assert_eq!((absent.metadata.response_code, absent.answers.len()), (code, 0), "{name}");
@@ -172,7 +172,7 @@ async fn what_is_too_long_for_udp_is_cut_and_whole_over_tcp() {
 async fn other_names_are_asked_elsewhere_and_kept() {
     let outside = Outside::default();
     let first = outside.serve().await;
-    // Of two resolvers one is dead.
+    // One of two resolvers is dead.
     let dead = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let stage = Stage::new(vec![dead.local_addr().unwrap(), first]).await;
     for _ in 0..3 {
@@ -183,7 +183,7 @@ async fn other_names_are_asked_elsewhere_and_kept() {
     let gone = stage.ask("gone.example.com.", RecordType::A).await;
     assert_eq!(gone.metadata.response_code, ResponseCode::NXDomain);
     assert_eq!(gone.authorities[0].name.to_ascii(), "example.com.");
-    // 2.5: an alias comes with what it stands for.
+    // 2.5: a CNAME comes with its target's records.
     let alias = stage.ask("foo.default.svc.cluster.local.", RecordType::A).await;
     assert_eq!(addresses(&alias), ["192.0.2.53", "www.example.com."]);
     assert_eq!(alias.answers[0].record_type(), RecordType::CNAME);
@@ -204,7 +204,7 @@ async fn before_the_cluster_is_known_nothing_is_denied() {
         let answer = stage.ask(&format!("{name}.default.svc.cluster.local."), RecordType::A).await;
         assert_eq!((answer.metadata.response_code, answer.answers.len()), (ResponseCode::ServFail, 0));
     }
-    // Others would deny that the address of a Service has a name.
+    // An upstream resolver would deny that a Service's address has a name.
     let back = stage.ask("1.0.3.10.in-addr.arpa.", RecordType::PTR).await;
     assert_eq!(back.metadata.response_code, ResponseCode::ServFail);
     assert_eq!(addresses(&stage.ask("www.example.com.", RecordType::A).await), ["192.0.2.53"]);
@@ -225,7 +225,7 @@ async fn what_is_not_served() {
     let mut edns = Edns::new();
     edns.set_version(1);
     future.edns = Some(edns);
-    // Of the two names that this number has the decoder knows the other one.
+    // This code has two names, and the decoder returns the other one.
     assert_eq!(u16::from(stage.udp(&future).await.metadata.response_code), u16::from(ResponseCode::BADVERS));
     timeout(TIMEOUT, stage.server.shutdown_gracefully()).await.expect("it ends").unwrap();
 }

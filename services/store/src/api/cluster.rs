@@ -15,7 +15,7 @@ impl Api {
             let member = if id == self.node.id() {
                 self.node.me().clone()
             } else {
-                // Where clients reach a member only it knows; one that does not answer is shown without.
+                // Only the member knows its client URLs. An unreachable member is listed without them.
                 self.node.describe(id, &member).await.unwrap_or(member)
             };
             pb::Member {

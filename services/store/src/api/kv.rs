@@ -19,7 +19,7 @@ use super::{Api, MAX_REQUEST, TRANSPORT_LIMIT};
 use crate::error::{Error, Result};
 use crate::mvcc::{self, RangeQuery, State};
 
-/// Keys that one part of a streamed range holds, about.
+/// Approximate size in bytes of one chunk of a streamed range.
 const STREAM_BYTES: usize = 1 << 20;
 
 impl Api {
@@ -36,7 +36,7 @@ impl Api {
         self.node.propose(op).await
     }
 
-    /// The quota is spent: writes that need space are refused until the alarm is taken back.
+    /// Raises the NOSPACE alarm. Writes that need space are rejected until it is cleared.
     async fn raise_no_space(&self) -> Result<()> {
         let alarm = (self.node.id(), AlarmType::Nospace as i32);
         if !self.node.view().state.alarms.contains(&alarm) {
@@ -63,7 +63,7 @@ fn unexpected(_: Option<Answer>) -> Error {
     Error::Protocol("the command's reply is another command's".into())
 }
 
-/// A read-only transaction may be answered by the member as it is if each of its reads may.
+/// A read-only transaction is serializable if all of its reads are.
 fn is_serializable(request: &TxnRequest) -> bool {
     let serializable = |op: &RequestOp| matches!(&op.request, Some(OpRequest::RequestRange(r)) if r.serializable);
     request.success.iter().chain(&request.failure).all(serializable)
@@ -125,7 +125,7 @@ impl Kv for Api {
             let mut state: State = view.state.clone();
             state.txn(&request)?.0
         } else {
-            // One that only deletes has to be taken when the quota is spent: it is the way out.
+            // A delete-only transaction must be accepted over quota, since it is how space is freed.
             let (size, grows) = (request.encoded_len(), mvcc::puts_something(&request));
             match self.write(Op::Txn(request), size, grows).await?.answer {
                 Some(Answer::Txn(response)) => response,
@@ -142,7 +142,7 @@ impl Kv for Api {
     }
 }
 
-/// Cuts a range into parts: the keys come in all of them, what is said about the whole in the last one.
+/// Splits a range response into chunks. Only the last one carries the fields that describe the whole range.
 fn split(response: RangeResponse) -> Vec<RangeResponse> {
     let mut parts = vec![RangeResponse::default()];
     let mut bytes = 0;

@@ -16,7 +16,7 @@ use super::Api;
 use crate::error::Error;
 use crate::mvcc::write_snapshot;
 
-/// The etcd version whose API this is. Kubernetes looks at it to know what it can ask for.
+/// The etcd version whose API is implemented. Kubernetes uses it to detect features.
 pub(super) const VERSION: &str = "3.6.0";
 const STORAGE_VERSION: &str = "3.6.0";
 
@@ -44,7 +44,7 @@ impl Maintenance for Api {
             .iter()
             .map(|(member, kind)| {
                 let kind = pb::AlarmType::try_from(*kind).map_or("UNKNOWN", |k| k.as_str_name());
-                // etcd prints the alarm with its protobuf library's text form, which has two blanks.
+                // etcd prints the alarm in protobuf text format, which has two spaces here.
                 format!("memberID:{member}  alarm:{kind}")
             })
             .collect();
@@ -73,7 +73,7 @@ impl Maintenance for Api {
         &self,
         _request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        // Snapshot files hold no gaps, so there is nothing to close.
+        // Snapshot files have no gaps, so there is nothing to defragment.
         Ok(Response::new(pb::DefragmentResponse { header: None }))
     }
 
@@ -100,7 +100,7 @@ impl Maintenance for Api {
         tokio::task::spawn_blocking(move || {
             let mut counter = Counter(0);
             let meta = SnapshotMeta { snapshot_id: "backup".into(), ..Default::default() };
-            // Once to know how long it is, once to send it: memory holds one part only.
+            // Serialize twice, first to get the length and then to send, so that only one chunk is in memory.
             let total = match write_snapshot(&view.state, meta.clone(), cluster_id, &mut counter) {
                 Ok(total) => total,
                 Err(error) => return drop(parts.blocking_send(Err(Status::internal(error.to_string())))),

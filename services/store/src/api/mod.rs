@@ -13,19 +13,19 @@ use trireme_proto::store::v1::store_server::StoreServer;
 
 use crate::raft::{Node, View};
 
-/// The largest request that is taken, as etcd's default.
+/// The maximum request size (etcd's default).
 pub(crate) const MAX_REQUEST: usize = 3 << 19;
-/// The largest message that etcd's transport takes.
+/// The maximum message size of etcd's transport.
 const TRANSPORT_LIMIT: usize = MAX_REQUEST + (512 << 10);
-/// What a message may hold here: up to this a request that is too large gets etcd's own answer.
+/// The maximum message size here. Up to this size, an oversized request gets the same error as from etcd.
 const MAX_MESSAGE: usize = 16 << 20;
 
-/// What the services need to know beside the node.
+/// Settings of the client services.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    /// Bytes of all versions from which on writes are refused.
+    /// The size of all versions, in bytes, at which writes are rejected.
     pub quota: usize,
-    /// How often an idle watch that asked for it is told how far it is.
+    /// The interval between progress notifications on idle watches that requested them.
     pub progress_interval: std::time::Duration,
     /// The shortest TTL of a lease, in seconds.
     pub min_ttl: i64,
@@ -49,12 +49,12 @@ impl Api {
         })
     }
 
-    /// A header with the newest revision of this member.
+    /// A header with this member's latest revision.
     fn header_now(&self) -> Option<etcd::ResponseHeader> {
         self.header(self.node.view().state.revision)
     }
 
-    /// A view that shows all that was committed when the call came; or, if that is enough, this member's newest.
+    /// Returns a view with everything committed before the call, or this member's latest view if `serializable`.
     async fn view(&self, serializable: bool) -> crate::error::Result<std::sync::Arc<View>> {
         if !serializable {
             self.node.read_index().await?;

@@ -8,7 +8,7 @@ use super::{State, VersionKey};
 use crate::error::{Error, Result};
 
 impl State {
-    /// Makes `revision` the oldest that can be read. What that frees is dropped by [`State::trim`].
+    /// Makes `revision` the oldest readable revision. [`State::trim`] later drops the obsolete versions.
     pub(crate) fn compact(&mut self, revision: i64) -> Result<()> {
         if revision <= self.compacted {
             return Err(Error::Compacted);
@@ -25,8 +25,8 @@ impl State {
         self.trimmed < self.compacted
     }
 
-    /// Drops what the last compaction freed, at most so many revisions at once, so that a large compaction does not
-    /// hold up the writes behind it.
+    /// Drops versions that the last compaction made obsolete, at most `revisions` per call, so that a large compaction
+    /// does not stall writes.
     pub(crate) fn trim(&mut self, revisions: usize) {
         if !self.wants_trim() {
             return;
@@ -50,7 +50,7 @@ impl State {
         self.trimmed = upto;
     }
 
-    /// Drops the versions of a key that no read at `upto` or later sees.
+    /// Drops the versions of a key that are not visible at `upto` or later.
     fn trim_key(&mut self, key: &Bytes, upto: i64) {
         let Some(last) = self.version_at(key, upto).cloned() else { return };
         let keep_last = !last.is_deletion() || last.main >= self.compacted;

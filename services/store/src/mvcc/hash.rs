@@ -5,7 +5,8 @@ use super::{State, Version};
 use crate::error::{Error, Result};
 
 impl State {
-    /// The hash of all versions that reads between the compaction and `revision` see (0: the newest), and that revision.
+    /// Hashes all versions visible between the compaction and `revision` (0 for the latest). Returns the hash and that
+    /// revision.
     pub(crate) fn hash(&self, revision: i64) -> Result<(u32, i64)> {
         let at = if revision == 0 { self.revision } else { revision };
         if revision > self.revision {
@@ -26,7 +27,7 @@ impl State {
         Ok((hasher.finalize(), at))
     }
 
-    /// All versions but those that the last compaction freed and [`State::trim`] did not reach yet, in key order.
+    /// All versions in key order, except compacted ones that [`State::trim`] has not dropped yet.
     pub(super) fn kept_versions(&self) -> impl Iterator<Item = &Arc<Version>> {
         let mut versions = self.versions.values().peekable();
         std::iter::from_fn(move || {

@@ -27,7 +27,7 @@ pub(crate) use read::{Bounds, RangeQuery};
 pub(crate) use snapshot::{SnapshotReader, write_snapshot};
 pub(crate) use txn::{check_put, check_range, check_txn, is_read_only, puts_something};
 
-/// The revision of a store that was never written.
+/// The revision of an empty store.
 pub(crate) const FIRST_REVISION: i64 = 1;
 
 /// One version of a key: a value, or its deletion.
@@ -37,7 +37,7 @@ pub(crate) struct Version {
     pub key: Bytes,
     /// The revision of its transaction.
     pub main: i64,
-    /// Its place in the transaction.
+    /// Its index within the transaction.
     pub sub: i64,
     /// The revision that created the key.
     pub create_revision: i64,
@@ -45,9 +45,9 @@ pub(crate) struct Version {
     pub version: i64,
     /// The value.
     pub value: Bytes,
-    /// The lease it hangs on, or 0.
+    /// The attached lease, or 0.
     pub lease: i64,
-    /// Why it was written.
+    /// The cause of the write.
     pub cause: Option<Box<Cause>>,
 }
 
@@ -57,7 +57,7 @@ impl Version {
         self.version == 0
     }
 
-    /// As the client sees it.
+    /// Converts to the API type.
     pub(crate) fn to_key_value(&self) -> KeyValue {
         KeyValue {
             key: self.key.clone(),
@@ -70,13 +70,13 @@ impl Version {
         }
     }
 
-    /// Bytes it takes, about.
+    /// The approximate size in bytes.
     pub(crate) fn size(&self) -> usize {
         128 + self.key.len() + self.value.len()
     }
 }
 
-/// What one transaction did to one key.
+/// One transaction's change to one key.
 #[derive(Debug, Clone)]
 pub(crate) struct Change {
     /// The new version.
@@ -86,7 +86,7 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// As a watcher sees it.
+    /// Converts to a watch event.
     pub(crate) fn to_event(&self, previous: bool) -> Event {
         let kind = if self.version.is_deletion() { EventType::Delete } else { EventType::Put };
         Event {
@@ -100,11 +100,11 @@ impl Change {
 /// A granted lease.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Lease {
-    /// Seconds it lives without a renewal.
+    /// The TTL in seconds.
     pub ttl: i64,
-    /// The raft index of its grant: tells it from an earlier lease of the same id.
+    /// The Raft index of the grant, which distinguishes it from an earlier lease with the same ID.
     pub granted: u64,
-    /// The keys that hang on it.
+    /// The attached keys.
     pub keys: OrdSet<Bytes>,
 }
 
@@ -113,11 +113,11 @@ type VersionKey = (Bytes, i64, i64);
 /// All data, at one point of the log.
 #[derive(Debug, Clone)]
 pub(crate) struct State {
-    /// The newest revision.
+    /// The latest revision.
     pub revision: i64,
-    /// Revisions below cannot be read any more; -1 before the first compaction.
+    /// The oldest readable revision; -1 before the first compaction.
     pub compacted: i64,
-    /// A name of this history: another one means that revisions do not compare.
+    /// Identifies this history. Revisions of different incarnations are not comparable.
     pub incarnation: Arc<str>,
     /// Granted leases.
     pub leases: OrdMap<i64, Lease>,
@@ -150,12 +150,12 @@ impl Default for State {
 }
 
 impl State {
-    /// Bytes of all versions, about.
+    /// The approximate size of all versions, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.size
     }
 
-    /// Bytes of the newest versions, about.
+    /// The approximate size of the latest versions, in bytes.
     pub(crate) fn live_size(&self) -> usize {
         self.live_size
     }
@@ -165,7 +165,7 @@ impl State {
         self.live.len()
     }
 
-    /// Number of versions kept.
+    /// Number of stored versions.
     pub(crate) fn versions(&self) -> usize {
         self.versions.len()
     }
@@ -175,7 +175,7 @@ impl State {
         self.log.range(revision..).map(|(revision, changes)| (*revision, changes))
     }
 
-    /// The lowest revision whose changes are all there.
+    /// The lowest revision whose changes are all available.
     pub(crate) fn first_logged(&self) -> i64 {
         self.trimmed.max(self.compacted)
     }

@@ -11,7 +11,7 @@ use trireme_proto::mvccpb::KeyValue;
 use super::{State, Version, VersionKey};
 use crate::error::{Error, Result};
 
-/// A key or a range of keys, as etcd's `key` and `range_end` say it.
+/// A key or key range, as specified by etcd's `key` and `range_end`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Bounds {
     /// The first key.
@@ -25,14 +25,14 @@ pub(crate) struct Bounds {
 pub(crate) enum End {
     /// Only the first key itself.
     Single,
-    /// Up to this key, without it.
+    /// Up to this key, exclusive.
     Before(Bytes),
     /// All keys.
     Open,
 }
 
 impl Bounds {
-    /// Reads a request's pair.
+    /// Parses a request's `key` and `range_end`.
     pub(crate) fn new(key: Bytes, range_end: &Bytes) -> Self {
         let end = match range_end.as_ref() {
             [] => End::Single,
@@ -42,7 +42,7 @@ impl Bounds {
         Self { key, end }
     }
 
-    /// Whether `key` lies inside.
+    /// Whether the range contains `key`.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match &self.end {
             End::Single => self.key == key,
@@ -51,7 +51,7 @@ impl Bounds {
         }
     }
 
-    /// Whether no key can lie inside.
+    /// Whether the range is empty.
     pub(crate) fn is_empty(&self) -> bool {
         matches!(&self.end, End::Before(end) if *end <= self.key)
     }
@@ -66,11 +66,11 @@ impl Bounds {
     }
 }
 
-/// What a range asks for, beside its bounds and revision.
+/// The options of a range request, other than its bounds and revision.
 pub(crate) struct RangeQuery<'a>(pub &'a RangeRequest);
 
 impl RangeQuery<'_> {
-    /// No order asked for, or the one that keys are stored in.
+    /// Whether the requested order is unspecified or the storage order.
     fn in_stored_order(&self) -> bool {
         let (target, order) = (self.0.sort_target(), self.0.sort_order());
         order == SortOrder::None || (target, order) == (SortTarget::Key, SortOrder::Ascend)
@@ -81,7 +81,7 @@ impl RangeQuery<'_> {
         r.min_mod_revision != 0 || r.max_mod_revision != 0 || r.min_create_revision != 0 || r.max_create_revision != 0
     }
 
-    /// Whether keys come in order and none is left out, so that a limit ends the search.
+    /// Checks that keys are neither sorted nor filtered, so that the scan can stop at the limit.
     pub(crate) fn is_plain(&self) -> Result<(), &'static str> {
         if !self.in_stored_order() {
             return Err("RangeStream does not support custom sort orders");
@@ -99,7 +99,7 @@ impl RangeQuery<'_> {
             && within(version.create_revision, r.min_create_revision, r.max_create_revision)
     }
 
-    /// A key as it is answered. As in etcd, asking for keys only leaves out the lease too, but not when sorted by value.
+    /// Converts a version for the response. As in etcd, keys-only also omits the lease, except when sorting by value.
     fn show(&self, version: &Version) -> KeyValue {
         let r = self.0;
         if !r.keys_only {
@@ -137,7 +137,7 @@ impl RangeQuery<'_> {
 }
 
 impl State {
-    /// Answers a range request. `pending` is the revision that a transaction under way will get.
+    /// Serves a range request. `pending` is the revision that the transaction in progress will get.
     pub(crate) fn range(&self, request: &RangeRequest, pending: Option<i64>) -> Result<RangeResponse> {
         let current = pending.unwrap_or(self.revision);
         if request.revision > current {
@@ -173,12 +173,12 @@ impl State {
         Ok(RangeResponse { header, kvs, more, count })
     }
 
-    /// The newest version of a key, if it exists.
+    /// The latest version of a key, if it exists.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<Version>> {
         self.live.get(key)
     }
 
-    /// The newest versions of all keys in the bounds, in key order.
+    /// Visits the latest version of each key in the bounds, in key order.
     pub(super) fn each_live(&self, bounds: &Bounds, take: &mut impl FnMut(&Arc<Version>)) {
         if bounds.end == End::Single {
             self.live.get(&bounds.key).into_iter().for_each(take);
@@ -187,7 +187,7 @@ impl State {
         }
     }
 
-    /// The versions of all keys in the bounds as they were at a revision, in key order.
+    /// Visits each key in the bounds as of a revision, in key order.
     fn each_at(&self, bounds: &Bounds, at: i64, take: &mut impl FnMut(&Arc<Version>)) {
         if bounds.is_empty() {
             return;

@@ -14,10 +14,10 @@ use crate::error::{Error, Result};
 
 const MAGIC: &[u8; 12] = b"trireme-snap";
 const FORMAT: u32 = 1;
-/// No frame of a sound file is longer.
+/// The maximum frame length in a valid file.
 const LONGEST: u32 = 64 << 20;
 
-/// Writes a state; answers the number of bytes.
+/// Writes a state, and returns the number of bytes written.
 pub(crate) fn write_snapshot(
     state: &State,
     meta: SnapshotMeta,
@@ -89,7 +89,7 @@ fn write_frame(out: &mut impl Write, message: &impl Message) -> std::io::Result<
     out.write_all(&bytes)
 }
 
-/// Reads a snapshot file: first its head, then, if wanted, the whole state.
+/// Reads a snapshot file: first its header and then, optionally, the whole state.
 pub(crate) struct SnapshotReader<R> {
     input: R,
     hash: Sha256,
@@ -97,7 +97,7 @@ pub(crate) struct SnapshotReader<R> {
 }
 
 impl<R: Read> SnapshotReader<R> {
-    /// Reads the head.
+    /// Reads the header.
     pub(crate) fn open(input: R) -> Result<Self> {
         let mut reader = Self { input, hash: Sha256::new(), head: SnapshotHead::default() };
         let mut magic = [0; MAGIC.len()];
@@ -113,12 +113,12 @@ impl<R: Read> SnapshotReader<R> {
         Ok(reader)
     }
 
-    /// The head.
+    /// The header.
     pub(crate) fn head(&self) -> &SnapshotHead {
         &self.head
     }
 
-    /// Reads the rest, and checks all of it.
+    /// Reads and verifies the rest.
     pub(crate) fn read(mut self) -> Result<(State, SnapshotHead)> {
         let mut versions = Vec::with_capacity(usize::try_from(self.head.versions).unwrap_or_default().min(1 << 20));
         for _ in 0..self.head.versions {
@@ -187,7 +187,7 @@ impl<R: Read> SnapshotReader<R> {
 }
 
 impl State {
-    /// Builds the maps again from the versions in order.
+    /// Rebuilds the maps from the sorted versions.
     fn from_parts(head: &SnapshotHead, versions: Vec<Arc<Version>>) -> State {
         let leases = head.leases.iter().map(|l| (l.id, Lease { ttl: l.ttl, granted: l.granted, keys: OrdSet::new() }));
         let mut state = State {

@@ -1,4 +1,4 @@
-//! The state against a model that keeps every revision whole.
+//! Tests the state against a model that stores a full copy of every revision.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -131,7 +131,7 @@ proptest! {
     #[test]
     fn every_readable_revision_is_what_it_was(steps in steps()) {
         let mut state = State::default();
-        // What each revision looked like.
+        // The full contents at each revision.
         let mut model: BTreeMap<i64, Whole> = BTreeMap::from([(1, Whole::new())]);
         for step in steps {
             let mut now = model[&state.revision].clone();

@@ -16,12 +16,12 @@ use super::write::WriteTxn;
 use super::{Bounds, Change, State, Version};
 use crate::error::{Error, Result};
 
-/// Operations a transaction may have, nested ones included.
+/// The maximum number of operations in a transaction, including nested ones.
 const MAX_OPS: usize = 128;
 
 // === before a request is proposed ===
 
-/// Refuses a range that cannot be answered.
+/// Rejects an invalid range request.
 pub(crate) fn check_range(request: &RangeRequest) -> Result<()> {
     if request.key.is_empty() {
         return Err(Error::EmptyKey);
@@ -30,7 +30,7 @@ pub(crate) fn check_range(request: &RangeRequest) -> Result<()> {
     if sortable { Ok(()) } else { Err(Error::InvalidSortOption) }
 }
 
-/// Refuses a put that contradicts itself.
+/// Rejects a put with contradictory options.
 pub(crate) fn check_put(request: &PutRequest) -> Result<()> {
     if request.key.is_empty() {
         Err(Error::EmptyKey)
@@ -43,7 +43,7 @@ pub(crate) fn check_put(request: &PutRequest) -> Result<()> {
     }
 }
 
-/// Refuses a transaction that is too large, malformed or touches a key twice.
+/// Rejects a transaction that is too large, is malformed or modifies a key twice.
 pub(crate) fn check_txn(request: &TxnRequest) -> Result<()> {
     check_ops(request, MAX_OPS)?;
     touched(&request.success)?;
@@ -96,7 +96,7 @@ impl Touched {
     }
 }
 
-/// Finds a key that is put twice or put and deleted on one path. An open-ended delete is not seen here, as in etcd.
+/// Rejects a key that is put twice, or put and deleted, on one path. As in etcd, open-ended deletes are not detected.
 fn touched(ops: &[RequestOp]) -> Result<Touched> {
     let mut here = Touched::default();
     for op in ops {
@@ -134,7 +134,7 @@ fn touched(ops: &[RequestOp]) -> Result<Touched> {
 
 // === applying ===
 
-/// A transaction whose branches are chosen: by the state before its first write.
+/// A transaction with its branches chosen, based on the state before its first write.
 struct Plan<'a> {
     succeeded: bool,
     ops: Vec<Step<'a>>,
@@ -162,11 +162,11 @@ fn header(revision: i64) -> Option<ResponseHeader> {
 }
 
 impl State {
-    /// Applies a transaction: its answer, and what changed if something did. On an error nothing changed.
+    /// Applies a transaction, and returns its response and any changes. An error leaves the state unchanged.
     pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<(TxnResponse, Option<Arc<[Change]>>)> {
         let plan = self.plan(request);
         self.check_plan(&plan)?;
-        // Only a range can still fail, and then takes back what came before it.
+        // Only a range can still fail, and the earlier operations must then be rolled back.
         let before = plan.has_range().then(|| self.clone());
         let mut txn = WriteTxn::new(self);
         match txn.run(&plan) {
@@ -250,7 +250,7 @@ impl State {
         if any {
             return all;
         }
-        // There is no way to say "no value", so a missing key never has the value asked for.
+        // "No value" cannot be expressed, so a value comparison on a missing key always fails.
         compare.target() != CompareTarget::Value && holds_for(compare, None)
     }
 }
@@ -266,7 +266,7 @@ fn holds_for(compare: &Compare, version: Option<&Version>) -> bool {
         ) => *n,
         Some(TargetUnion::Value(_)) | None => 0,
     };
-    // A union that is not the target's counts as its zero.
+    // A union variant that does not match the target counts as zero.
     let of = |fits: bool| if fits { wanted } else { 0 };
     let union = compare.target_union.as_ref();
     let Ok(target) = CompareTarget::try_from(compare.target) else { return holds_unknown(compare) };
@@ -291,7 +291,7 @@ fn holds_for(compare: &Compare, version: Option<&Version>) -> bool {
     }
 }
 
-/// A target that is not known compares as equal.
+/// An unknown target compares as equal.
 fn holds_unknown(compare: &Compare) -> bool {
     !matches!(
         CompareResult::try_from(compare.result),
@@ -307,7 +307,7 @@ impl WriteTxn<'_> {
                 Step::Range(r) => Response::ResponseRange(self.state().range(r, Some(self.revision()))?),
                 Step::Put(p) => Response::ResponsePut(self.run_put(p)),
                 Step::Delete(d) => Response::ResponseDeleteRange(self.run_delete(d)),
-                // A nested answer has an empty header.
+                // A nested response has an empty header.
                 Step::Nested(nested) => Response::ResponseTxn(TxnResponse { header: header(0), ..self.run(nested)? }),
             };
             responses.push(ResponseOp { response: Some(response) });

@@ -6,7 +6,8 @@ use trireme_proto::store::v1::Cause;
 
 use super::{Bounds, Change, State, Version};
 
-/// A transaction that writes. Its changes show in the state at once; [`WriteTxn::finish`] makes them a revision.
+/// A write transaction. Its changes are visible in the state immediately; [`WriteTxn::finish`] commits them as a
+/// revision.
 pub(super) struct WriteTxn<'a> {
     state: &'a mut State,
     changes: Vec<Change>,
@@ -21,7 +22,7 @@ impl<'a> WriteTxn<'a> {
         self.state
     }
 
-    /// The revision as seen from inside: the coming one as soon as something changed.
+    /// The revision as seen inside the transaction: the next one once anything has changed.
     pub(super) fn revision(&self) -> i64 {
         self.state.revision + i64::from(!self.changes.is_empty())
     }
@@ -30,7 +31,7 @@ impl<'a> WriteTxn<'a> {
         let main = self.state.revision + 1;
         let before = self.state.live.get(&key).cloned();
         let (create_revision, version) = before.as_ref().map_or((main, 1), |v| (v.create_revision, v.version + 1));
-        // Own copies: the request's buffer may hold much more than this key and value.
+        // Copy the key and value, since the request's buffer may be much larger.
         let version = Arc::new(Version {
             key: before.as_ref().map_or_else(|| Bytes::copy_from_slice(&key), |v| v.key.clone()),
             main,
@@ -54,7 +55,7 @@ impl<'a> WriteTxn<'a> {
         self.record(version);
     }
 
-    /// Deletes all keys in the bounds; answers how many.
+    /// Deletes all keys in the bounds, and returns their count.
     pub(super) fn delete(&mut self, bounds: &Bounds, cause: Option<&Cause>) -> i64 {
         let mut found = Vec::new();
         self.state.each_live(bounds, &mut |version| found.push(version.clone()));
@@ -88,7 +89,7 @@ impl<'a> WriteTxn<'a> {
         self.changes.push(Change { version, previous });
     }
 
-    /// Ends the transaction; answers the revision after it and what changed.
+    /// Finishes the transaction, and returns its changes.
     pub(super) fn finish(self) -> Option<Arc<[Change]>> {
         if self.changes.is_empty() {
             return None;

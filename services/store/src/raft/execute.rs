@@ -1,4 +1,4 @@
-//! One command applied to the state.
+//! Applies one command to the state.
 use std::sync::Arc;
 
 use imbl::OrdSet;
@@ -15,7 +15,7 @@ use crate::mvcc::{self, Change, Lease, State};
 
 type Changes = Option<Arc<[Change]>>;
 
-/// Applies a command that stands at `index`. An error changes nothing, and is the same on every member.
+/// Applies the command at `index`. An error changes nothing, and is the same on every member.
 pub(super) fn execute(state: &mut State, command: pb::Command, index: u64) -> Result<(pb::Reply, Changes)> {
     let op = command.op.ok_or_else(|| Error::Corrupt("a command without content".into()))?;
     check_alarms(state, &op)?;
@@ -46,7 +46,7 @@ pub(super) fn execute(state: &mut State, command: pb::Command, index: u64) -> Re
         }
         Op::Alarm(alarm) => (Some(Answer::Alarm(set_alarm(state, &alarm))), None),
         Op::Founding(founding) => {
-            // Two leaders may have proposed one; the first counts.
+            // Two leaders may each have proposed one; the first wins.
             if state.incarnation.is_empty() {
                 state.incarnation = founding.incarnation.into();
             }

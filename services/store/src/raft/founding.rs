@@ -8,7 +8,7 @@ use super::Node;
 use crate::error::{Error, Result};
 
 impl Node {
-    /// Begins a new cluster, if this member was never part of one.
+    /// Bootstraps a new cluster, unless this member has been part of one.
     pub(crate) async fn initialize(&self) -> Result<()> {
         let raft = self.raft();
         if raft.is_initialized().await.map_err(Error::raft("whether there is a cluster"))? {
@@ -16,13 +16,13 @@ impl Node {
         }
         match raft.initialize(self.0.settings.members.clone()).await {
             Ok(()) => Ok(()),
-            // The leader was quicker.
+            // The leader initialized this member first.
             Err(_) if raft.is_initialized().await.unwrap_or_default() => Ok(()),
             Err(error) => Err(Error::raft("the cluster cannot begin")(error)),
         }
     }
 
-    /// Says who leads when that changes.
+    /// Logs leader changes.
     pub(super) async fn tell_leaders(self) {
         let mut metrics = self.raft().metrics();
         let mut known = (None, 0);
@@ -43,7 +43,7 @@ impl Node {
         }
     }
 
-    /// Names the history when it begins.
+    /// Proposes the incarnation of a new cluster.
     pub(super) async fn found(self) {
         let mut views = self.0.outlet.views.clone();
         loop {

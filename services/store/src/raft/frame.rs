@@ -11,15 +11,15 @@ use crate::error::{Error, Result};
 
 const FILE_MAGIC: &[u8; 12] = b"trireme-wal\0";
 const FORMAT: u32 = 1;
-/// Bytes of the head of a file.
+/// The size of a file header.
 pub(super) const FILE_HEAD: usize = 28;
 const FRAME_MAGIC: u32 = 0x7472_4c46;
-/// Bytes of the head of a frame.
+/// The size of a frame header.
 pub(super) const FRAME_HEAD: usize = 16;
-/// What a disk writes whole.
+/// The unit that a disk writes atomically.
 pub(super) const SECTOR: usize = 512;
 
-/// What a file of the log begins with.
+/// Encodes the header of a log file.
 pub(super) fn file_head(number: u64) -> Vec<u8> {
     let mut head = Vec::with_capacity(FILE_HEAD);
     head.extend_from_slice(FILE_MAGIC);
@@ -29,12 +29,12 @@ pub(super) fn file_head(number: u64) -> Vec<u8> {
     head
 }
 
-/// A frame as it is written.
+/// Encodes a frame.
 pub(super) fn encode_frame(frame: &pb::LogFrame) -> Result<Vec<u8>> {
     let length = frame.encoded_len();
     let mut bytes = Vec::with_capacity(FRAME_HEAD + length);
     bytes.extend_from_slice(&[0; FRAME_HEAD]);
-    // What it is encoded into has no end.
+    // The buffer is unbounded.
     frame.encode(&mut bytes).map_err(std::io::Error::other)?;
     let length = u32::try_from(length).map_err(|_| Error::RequestTooLarge)?;
     let crc = crc32fast::hash(&bytes[FRAME_HEAD..]);
@@ -46,7 +46,7 @@ pub(super) fn encode_frame(frame: &pb::LogFrame) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The frame that `bytes` begins with, if it is whole, and its length.
+/// Decodes the frame at the start of `bytes`, if it is intact, and returns it with its length.
 pub(super) fn decode_frame(bytes: &[u8]) -> Option<(pb::LogFrame, usize)> {
     let number = |at: usize| bytes.get(at..at + 4)?.try_into().ok().map(u32::from_be_bytes);
     if number(0)? != FRAME_MAGIC || number(12)? != crc32fast::hash(&bytes[..12]) {
@@ -60,8 +60,8 @@ pub(super) fn decode_frame(bytes: &[u8]) -> Option<(pb::LogFrame, usize)> {
     pb::LogFrame::decode(payload).ok().map(|frame| (frame, end))
 }
 
-/// Whether the frame at `at`, which is not sound, can be a write that did not end: some of it is not there, or a sector
-/// of it was never written and reads as zeros.
+/// Whether the invalid frame at `at` could be a torn write: it is truncated, or one of its sectors was never written
+/// and reads as zeros.
 pub(super) fn is_cut_off(bytes: &[u8], at: usize) -> bool {
     let rest = &bytes[at..];
     let number = |at: usize| rest.get(at..at + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes);

@@ -13,10 +13,10 @@ use trireme_proto::raft::v1 as pb;
 use super::Node;
 use crate::error::{Error, Result};
 
-/// How often it is looked whether the successor leads.
+/// The interval between checks of whether the successor leads.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// While this lives, the leader accepts nothing and is silent. Only one hand-over at a time.
+/// While this guard exists, the leader accepts no requests and sends no heartbeats. Only one transfer runs at a time.
 struct HandoverGuard<'a>(&'a Node);
 
 impl<'a> HandoverGuard<'a> {
@@ -34,9 +34,9 @@ impl Drop for HandoverGuard<'_> {
 }
 
 impl Node {
-    /// Hands the lead to the member `id` and returns when that one leads. Where it does not come to that, this member goes
-    /// on leading, and the error is etcd's for a transfer that took too long. A successor that does not answer, or is
-    /// behind, costs nobody anything; of one that is there, nothing is accepted for at most four election timeouts.
+    /// Transfers leadership to member `id`, and returns once it leads. On failure this member remains the leader and
+    /// returns etcd's transfer timeout error. An unreachable or lagging successor causes no disruption; otherwise
+    /// requests are blocked for at most four election timeouts.
     pub(crate) async fn hand_over(&self, id: u64) -> Result<()> {
         let member = self.members().remove(&id).filter(|_| self.is_voter(id)).ok_or(Error::BadTransferee)?;
         let mut successor = self.0.peers.client(id, &member)?;
@@ -50,7 +50,7 @@ impl Node {
         let too_long = |_| Error::TransferTimedOut;
         self.has_matched(id, None, deadline).await?;
         self.raft().runtime_config().heartbeat(false);
-        // The lease of the members, and what the last message needed to reach them.
+        // The members' leader lease, plus the transit time of the last message.
         let silence = election / 2 + self.0.settings.heartbeat / 2;
         loop {
             tokio::time::sleep_until(deadline.min(Instant::now() + silence)).await;
@@ -61,7 +61,7 @@ impl Node {
             while Instant::now() < decided.min(deadline) {
                 match self.standing().leader {
                     Some(leader) if leader == id => return Ok(()),
-                    // Somebody else was quicker: it is theirs to hand over.
+                    // Another member won the election, so only it can transfer leadership.
                     Some(leader) if leader != self.id() => return Err(Error::LeaderChanged),
                     _ => tokio::time::sleep(LOOK).await,
                 }
@@ -78,7 +78,7 @@ impl Node {
         membership.voter_ids().any(|voter| voter == id)
     }
 
-    /// Waits until a member has every entry up to `index`, or to the very last one.
+    /// Waits until a member has every entry up to `index`, or the whole log.
     async fn has_matched(&self, id: u64, index: Option<u64>, deadline: Instant) -> Result<()> {
         let mut metrics = self.raft().metrics();
         let caught_up = metrics.wait_for(move |m| {
@@ -89,7 +89,7 @@ impl Node {
         caught_up.map(|_| ()).map_err(|_| Error::Stopped)
     }
 
-    /// Whether this member is about to hand the lead over and accepts nothing.
+    /// Whether this member is transferring leadership and accepts no requests.
     pub(super) fn is_leaving(&self) -> bool {
         self.0.leaving.load(Ordering::SeqCst)
     }

@@ -10,7 +10,8 @@ use crate::error::{Error, Result};
 use crate::lease;
 
 impl Node {
-    /// The time left on a lease, by the leader's clock, renewed before if wanted. Nothing if it is not there.
+    /// Returns a lease's remaining TTL by the leader's clock, optionally renewing it first. Returns `None` for an
+    /// unknown lease.
     pub(crate) async fn lease_time(&self, lease: i64, renew: bool) -> Result<Option<lease::Time>> {
         let deadline = Instant::now() + REQUEST_TIME;
         loop {
@@ -30,7 +31,7 @@ impl Node {
     }
 
     pub(super) async fn lease_time_here(&self, lease: i64, renew: bool) -> Result<Option<lease::Time>> {
-        // A leader that was deposed without knowing must not let leases live on.
+        // A leader that was deposed without noticing must not extend leases.
         let (index, _) = self.read_index_here().await?;
         self.applied(index, Instant::now() + REQUEST_TIME).await?;
         let (reply, time) = oneshot::channel();
@@ -54,7 +55,7 @@ impl Node {
         Ok(answer.found.then_some(time))
     }
 
-    /// All leases, those that end first at the front where this member's clock counts.
+    /// Returns all leases, in order of expiry if this member tracks the deadlines.
     pub(crate) async fn leases(&self) -> Result<Vec<i64>> {
         let (reply, leases) = oneshot::channel();
         self.0.leases.send(lease::Ask::All { reply }).await.map_err(|_| Error::Stopped)?;

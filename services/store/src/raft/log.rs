@@ -22,7 +22,7 @@ use super::types::{
 use super::wal::{Contents, Wal};
 use crate::error::{Error, Result};
 
-/// Bytes of entries that go to a member in one message, about.
+/// The approximate size in bytes of the entries in one replication message.
 const READ_BYTES: usize = 512 << 10;
 
 enum Write {
@@ -43,8 +43,8 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Opens the log of a folder and starts its writer. The newest snapshot goes up to `snapshot`; for those that are
-    /// damaged the log has to stand in.
+    /// Opens the log in a directory and starts its writer. The latest snapshot covers up to `snapshot`; the log must
+    /// cover the contents of any damaged snapshots.
     pub(crate) fn open(
         dir: &Path,
         snapshot: Option<LogId>,
@@ -58,12 +58,12 @@ impl Log {
         Ok(Self { contents: Arc::new(Mutex::new(contents)), bytes: Arc::new(AtomicUsize::new(bytes)), writes, durable })
     }
 
-    /// Bytes of the entries that are kept.
+    /// The size of the retained entries, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// The index of the last entry that is known to be on a majority.
+    /// The index of the last entry known to be committed.
     pub(crate) fn committed(&self) -> u64 {
         self.contents.lock().committed.map_or(0, |id| id.index)
     }
@@ -78,14 +78,14 @@ impl Log {
         self.last_id().map_or(0, |id| id.index)
     }
 
-    /// Bytes and number of the entries after this one.
+    /// The size in bytes and the number of the entries after `index`.
     pub(crate) fn size_after(&self, index: u64) -> (usize, usize) {
         let contents = self.contents.lock();
         let after = contents.entries.iter().rev().take_while(|e| e.log_id.index > index);
         after.fold((0, 0), |(bytes, count), entry| (bytes + entry_size(entry), count + 1))
     }
 
-    /// The last entry that need not be kept so that the newest ones of these bytes and this number are.
+    /// The last index that can be purged while retaining the latest entries, up to `bytes` and `count`.
     pub(crate) fn purgeable(&self, bytes: usize, count: usize) -> Option<u64> {
         let contents = self.contents.lock();
         let (mut kept_bytes, mut kept) = (0, 0);
@@ -112,8 +112,8 @@ impl Log {
     }
 }
 
-/// The writer's thread: ends when the last handle is gone, or for good at the first failed write: after a failed fsync
-/// nobody knows what the disk holds.
+/// The writer thread. It exits when the last handle is dropped, or at the first failed write, since the disk's contents
+/// are unknown after a failed fsync.
 fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
     while let Ok(first) = queue.recv() {
         let (mut frame, mut flushed, mut done) = (pb::LogFrame::default(), Vec::new(), Vec::new());
@@ -147,7 +147,7 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
             }
             next = queue.try_recv().ok();
         }
-        // How far commits got is only a hint for the next start: it goes with the next real write.
+        // The commit index is only a hint for the next startup, so it is written with the next real write.
         if only_committed {
             wal.note_committed(frame.committed);
             continue;

@@ -23,37 +23,37 @@ use crate::data_dir::create_own;
 use crate::error::{Error, Result};
 use crate::mvcc::{Change, State, write_snapshot};
 
-/// Revisions that a consumer may fall behind before it has to read them from a view.
+/// How many revisions a consumer may lag before it must read them from a view.
 const RECENT_REVISIONS: usize = 4096;
-/// Revisions whose superseded versions are dropped with each batch after a compaction.
+/// After a compaction, the number of revisions to trim with each batch.
 const TRIM_STEP: usize = 2000;
 
-/// The state after some entry of the log. It never changes.
+/// An immutable copy of the state after a log entry.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
     /// The data.
     pub state: State,
-    /// The last entry that is in it.
+    /// The index of the last applied entry.
     pub applied: u64,
 }
 
-/// A revision as it is applied.
+/// An applied revision.
 #[derive(Debug)]
 pub(crate) struct Applied {
     /// The revision.
     pub revision: i64,
-    /// What it changed, in the transaction's order.
+    /// Its changes, in transaction order.
     pub changes: Arc<[Change]>,
-    /// The trace context of its application; empty if it is not traced.
+    /// The trace context of the apply span; empty if it is not traced.
     pub traceparent: Arc<str>,
 }
 
-/// Where the state machine's results are seen.
+/// The state machine's output channels.
 #[derive(Debug, Clone)]
 pub(crate) struct Outlet {
-    /// The newest view. A revision was sent to `recent` before a view shows it.
+    /// The latest view. A revision is sent to `recent` before it appears in a view.
     pub views: watch::Receiver<Arc<View>>,
-    /// Revisions as they come.
+    /// Revisions as they are applied.
     pub recent: broadcast::Sender<Arc<Applied>>,
 }
 
@@ -66,13 +66,13 @@ pub(crate) struct Machine {
     recent: broadcast::Sender<Arc<Applied>>,
     store: SnapshotStore,
     damaged: Vec<Damaged>,
-    /// Entries up to this one were in the log when it was opened: their spans were told long ago.
+    /// The last entry in the log at startup. Spans up to it have already been emitted.
     told: u64,
 }
 
 impl Machine {
-    /// Loads the newest sound snapshot of a folder. For damaged ones after it, which [`Machine::damaged`] tells, the log
-    /// has to stand in.
+    /// Loads the latest valid snapshot in a directory. The log must cover any later, damaged ones, which
+    /// [`Machine::damaged`] lists.
     pub(crate) fn open(dir: &Path, cluster_id: u64) -> Result<(Self, Outlet)> {
         let store = SnapshotStore::open(dir, cluster_id)?;
         let (state, meta, damaged) = store.load_newest()?;
@@ -84,7 +84,7 @@ impl Machine {
         Ok((Self { state, applied, membership, views, recent, store, damaged, told: 0 }, outlet))
     }
 
-    /// The last entry that the state holds.
+    /// The last applied entry.
     pub(crate) fn applied(&self) -> Option<LogId> {
         self.applied
     }
@@ -94,12 +94,12 @@ impl Machine {
         self.store.durable_index()
     }
 
-    /// Snapshots of more than that which cannot be read, the newest first.
+    /// Unreadable snapshots that are later than the loaded one, newest first.
     pub(crate) fn damaged(&self) -> &[Damaged] {
         &self.damaged
     }
 
-    /// The log ended here when it was opened: who did that was told before.
+    /// Sets the last index in the log at startup. Spans up to it have already been emitted.
     pub(crate) fn told(self, told: u64) -> Self {
         Self { told, ..self }
     }
@@ -116,7 +116,7 @@ impl Machine {
         if let Some(changes) = changes {
             span.attribute(REVISION, self.state.revision);
             let applied = Applied { revision: self.state.revision, changes, traceparent: crate::trace::name_of(&span) };
-            // Nobody listening is fine.
+            // There may be no subscribers.
             let _ = self.recent.send(Arc::new(applied));
         }
         Ok(reply)
@@ -170,7 +170,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<tokio::fs::File>, StorageError> {
-        // Without a name it is gone when nobody holds it any more, whatever happens.
+        // The file is unlinked, so it disappears when its last handle is closed, whatever happens.
         let path = self.store.scratch();
         let open = || {
             let file = create_own(&path)?;
@@ -222,7 +222,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
     tokio::task::spawn_blocking(work).await?
 }
 
-/// Writes a snapshot of one moment while the machine goes on.
+/// Writes a point-in-time snapshot while the state machine continues.
 pub(crate) struct SnapshotBuilder {
     state: State,
     meta: SnapshotMeta,

@@ -47,31 +47,31 @@ use network::{Client, Peers};
 use proposer::Pending;
 use types::Raft;
 
-/// The longest a request waits for the cluster, as etcd's default.
+/// The request timeout (etcd's default).
 const REQUEST_TIME: Duration = Duration::from_secs(7);
-/// How long the answers of a leader that was replaced are waited for.
+/// How long to wait for responses from a replaced leader.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
-/// What a node is started with.
+/// A node's settings.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     /// Its data directory.
     pub data_dir: PathBuf,
-    /// Its id.
+    /// The member ID.
     pub id: u64,
     /// The cluster's id.
     pub cluster_id: u64,
-    /// Itself.
+    /// This member.
     pub me: Member,
-    /// All members a new cluster begins with, itself included.
+    /// The initial members of a new cluster, including this one.
     pub members: BTreeMap<u64, Member>,
-    /// How often a leader shows that it lives.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// After about this time without a leader there is a new one.
+    /// The approximate election timeout.
     pub election: Duration,
-    /// A snapshot is made after so many entries at the latest.
+    /// The maximum number of entries between snapshots.
     pub snapshot_entries: usize,
-    /// TLS towards other members.
+    /// The TLS configuration for connections to other members.
     pub tls: Option<Arc<rustls::ClientConfig>>,
 }
 
@@ -89,11 +89,11 @@ struct Inner {
     reads: mpsc::Sender<reads::Waiting>,
     leases: mpsc::Sender<lease::Ask>,
     receiving: tokio::sync::Mutex<()>,
-    /// Set while the lead is handed over.
+    /// Set during a leadership transfer.
     leaving: AtomicBool,
 }
 
-/// Where the cluster stands, as this member sees it.
+/// The cluster's status as seen by this member.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterStatus {
     /// The leader, if one is known.
@@ -104,14 +104,14 @@ pub(crate) struct ClusterStatus {
     pub last_index: u64,
     /// Whether this member leads.
     pub leads: bool,
-    /// As a leader: time since a quorum last confirmed it.
+    /// On the leader, the time since a quorum last confirmed its leadership.
     pub since_quorum: Option<Duration>,
     /// Whether this member does not vote.
     pub learner: bool,
 }
 
 impl Node {
-    /// Opens the data directory, joins or founds the cluster, and runs the node's tasks.
+    /// Opens the data directory, joins or bootstraps the cluster, and starts the node's tasks.
     pub(crate) async fn start(settings: Settings, tasks: &Tasks) -> Result<Self> {
         let dir = &settings.data_dir;
         let (log, (machine, outlet)) = {
@@ -161,7 +161,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Ends the node's part in the cluster.
+    /// Shuts the node down.
     pub(crate) async fn stop(&self) {
         if let Err(error) = self.raft().shutdown().await {
             tracing::warn!(%error, "raft did not end well");
@@ -183,27 +183,27 @@ impl Node {
         &self.0.settings.me
     }
 
-    /// The newest view of this member.
+    /// This member's latest view.
     pub(crate) fn view(&self) -> Arc<View> {
         self.0.outlet.views.borrow().clone()
     }
 
-    /// Where views and revisions are seen as they come.
+    /// The channels of views and applied revisions.
     pub(crate) fn outlet(&self) -> &Outlet {
         &self.0.outlet
     }
 
-    /// Bytes of the log that are not in a snapshot, about.
+    /// The approximate size in bytes of the log that no snapshot covers.
     pub(crate) fn log_bytes(&self) -> usize {
         self.0.log.bytes()
     }
 
-    /// The index of the last entry that is known to be on a majority.
+    /// The index of the last entry known to be committed.
     pub(crate) fn committed(&self) -> u64 {
         self.0.log.committed()
     }
 
-    /// Where the cluster stands.
+    /// The cluster's status.
     pub(crate) fn standing(&self) -> ClusterStatus {
         let metrics = self.raft().metrics();
         let m = metrics.borrow();
@@ -222,12 +222,12 @@ impl Node {
         }
     }
 
-    /// Whether the node still takes part.
+    /// Whether Raft is still running.
     pub(crate) fn is_running(&self) -> bool {
         self.raft().metrics().borrow().running_state.is_ok()
     }
 
-    /// The members, from the cluster's own record.
+    /// The members, from the Raft membership.
     pub(crate) fn members(&self) -> BTreeMap<u64, Member> {
         let metrics = self.raft().metrics();
         let membership = metrics.borrow().membership_config.clone();
@@ -247,7 +247,7 @@ impl Node {
         &self.0.raft
     }
 
-    /// The leader; waits for one.
+    /// Returns the leader, waiting for one if necessary.
     async fn leader(&self, deadline: Instant) -> Result<u64> {
         let mut metrics = self.raft().metrics();
         let known = metrics.wait_for(|m| m.current_leader.is_some() || m.running_state.is_err());
@@ -259,8 +259,8 @@ impl Node {
         known.current_leader.ok_or(Error::NoLeader)
     }
 
-    /// Waits for an answer of the member that leads, at most until the deadline. A leader that falls silent keeps its
-    /// connections, so that nothing but the next election tells that no answer comes: [`Error::LeaderChanged`].
+    /// Waits for the leader's response until the deadline. A hung leader keeps its connections open, so only the next
+    /// election reveals that no response will come: [`Error::LeaderChanged`].
     async fn answered<T>(
         &self,
         leader: u64,
@@ -270,7 +270,7 @@ impl Node {
         let mut metrics = self.raft().metrics();
         let replaced = async {
             let _ = metrics.wait_for(|m| m.current_leader != Some(leader)).await;
-            // One that handed the lead over answers still.
+            // A leader that transferred leadership still responds.
             tokio::time::sleep(LAST_WORDS).await;
         };
         tokio::select! {
@@ -286,7 +286,7 @@ impl Node {
         self.0.peers.client(id, &member).ok()
     }
 
-    /// Waits until the node takes part no more; answers why.
+    /// Waits until Raft stops, and returns the reason.
     pub(crate) async fn ended(&self) -> String {
         let mut metrics = self.raft().metrics();
         match metrics.wait_for(|m| m.running_state.is_err()).await {
@@ -301,13 +301,13 @@ fn config(settings: &Settings) -> Result<Arc<Config>> {
     let config = Config {
         cluster_name: format!("{:x}", settings.cluster_id),
         heartbeat_interval: settings.heartbeat.as_millis() as u64,
-        // A follower first lets the leader's lease run out (the maximum), then waits its own random time.
+        // A follower first waits for the leader's lease to expire (the maximum), and then for its own random timeout.
         election_timeout_min: election / 4,
         election_timeout_max: election / 2,
         install_snapshot_timeout: 120_000,
         max_payload_entries: 256,
         snapshot_policy: SnapshotPolicy::Never,
-        // Cut by `keep_log_short`, which knows how large entries are.
+        // `keep_log_short` purges the log, since it knows the entries' sizes.
         max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()
     };

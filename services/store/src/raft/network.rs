@@ -29,24 +29,24 @@ use super::types::{
 };
 use crate::error::{Error, Result};
 
-/// Messages between members may hold this much; a message is cut long before.
+/// The maximum size of a peer message. Messages are split well below it.
 pub(super) const MESSAGE_BYTES: usize = 64 << 20;
 const CHUNK: usize = 1 << 20;
-/// How long a member may take to take entries in.
+/// The timeout for appending entries on a member.
 const APPEND_TIME: std::time::Duration = std::time::Duration::from_secs(5);
-/// How long a snapshot may take to arrive and to be installed.
+/// The timeout for transferring and installing a snapshot.
 const SNAPSHOT_TIME: std::time::Duration = std::time::Duration::from_secs(120);
 
 pub(super) type Client = PeerClient<Channel>;
 
-/// Connections to the other members, one each, made when needed and made again when lost. Clones share them.
+/// One connection to each other member, opened on demand and reopened when lost. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Peers {
     cluster_id: u64,
     tls: Option<Arc<rustls::ClientConfig>>,
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
     away: Arc<Mutex<HashSet<u64>>>,
-    /// Entries up to this one were in the log when it was opened: their spans were told long ago.
+    /// The last entry in the log at startup. Spans up to it have already been emitted.
     told: u64,
 }
 
@@ -55,7 +55,7 @@ impl Peers {
         Self { cluster_id, tls, channels: Arc::default(), away: Arc::default(), told }
     }
 
-    /// Says it once when a member goes away, and once when it is back.
+    /// Logs once when a member becomes unreachable, and once when it recovers.
     fn note(&self, id: u64, member: &Member, reached: Result<(), &Status>) {
         let mut away = self.away.lock();
         match reached {
@@ -93,20 +93,20 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     }
 }
 
-/// The way to one member.
+/// The Raft client for one member.
 pub(crate) struct Peer {
     target: u64,
     member: Member,
     peers: Peers,
     under_way: Option<InFlight>,
-    /// What the member said that it has, since this one leads.
+    /// The last entry that the member has acknowledged to this leader.
     matched: Option<LogId>,
-    /// It has less by now.
+    /// The member has since lost acknowledged entries.
     reverted: bool,
 }
 
-/// Entries on their way. The library stops waiting after a heartbeat's time and asks again; what is under way goes on, so
-/// that a large message to a slow member arrives at all.
+/// An append in flight. openraft times out after one heartbeat interval and retries. The request continues regardless,
+/// so that a large message can reach a slow member at all.
 struct InFlight {
     vote: Vote,
     prev: Option<LogId>,
@@ -154,9 +154,8 @@ impl Peer {
         Ok(InFlight { vote: rpc.vote, prev: rpc.prev_log_id, last, answer })
     }
 
-    /// The member lacks entries that it had acknowledged: its data was lost. The library would end the leader over it, so
-    /// it is taken for a member that is not there. Another leader, which knows nothing of what it acknowledged, takes it
-    /// for one that is behind.
+    /// Handles a member that has lost entries it had acknowledged. openraft would stop the leader over this, so the
+    /// member is reported as unreachable. A later leader does not know what it acknowledged, and treats it as lagging.
     fn reverted(&mut self, lacks: Option<LogId>) -> Unreachable {
         if !std::mem::replace(&mut self.reverted, true) {
             tracing::error!(
@@ -191,7 +190,7 @@ impl RaftNetwork<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RpcError> {
         let last = rpc.entries.last().map(|e| e.log_id).or(rpc.prev_log_id);
-        // The same message again, or the first entries of it: never a mere heartbeat in place of entries.
+        // Reuse a request for the same entries or a prefix of them, but never a plain heartbeat in place of entries.
         let begins = |sent: &InFlight| sent.last == last || (sent.last > sent.prev && sent.last < last);
         let continues = |sent: &InFlight| sent.vote == rpc.vote && sent.prev == rpc.prev_log_id && begins(sent);
         if !self.under_way.as_ref().is_some_and(continues) {
@@ -213,7 +212,7 @@ impl RaftNetwork<TypeConfig> for Peer {
             _ => None,
         };
         self.matched = self.matched.max(has);
-        // What was under way may have been less than what is asked for now.
+        // The request in flight may have carried fewer entries than are requested now.
         if outcome == Outcome::Success && sent_last != last {
             return Ok(AppendEntriesResponse::PartialSuccess(sent_last));
         }
@@ -230,7 +229,7 @@ impl RaftNetwork<TypeConfig> for Peer {
         _rpc: InstallSnapshotRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, RpcError<RaftError<u64, openraft::error::InstallSnapshotError>>> {
-        // Snapshots go whole, by `full_snapshot`.
+        // Snapshots are sent in one piece, by `full_snapshot`.
         Err(unreachable(&Error::Unsupported("snapshots are sent as one stream")).into())
     }
 

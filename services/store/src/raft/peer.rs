@@ -92,7 +92,7 @@ impl Peer for PeerService {
         let message = request.into_inner();
         self.check(message.cluster_id)?;
         let proposal = proposal_from_proto(message.proposal.unwrap_or_default());
-        // An error before the proposal stands is a status; one from applying it is part of the reply.
+        // An error before the commit is a gRPC status; an error from applying the command is part of the reply.
         let committed = self.node.propose_here(proposal).await?;
         let reply = committed.outcome.unwrap_or_else(|e| pb::Reply { error: e.number(), ..Default::default() });
         Ok(Response::new(pb::ProposeResponse {

@@ -9,34 +9,34 @@ use trireme_proto::raft::v1 as pb;
 use super::types::{Batch, Proposal, Raft};
 use crate::error::{Error, Result};
 
-/// Commands and bytes of one entry.
+/// The maximum commands and bytes per entry.
 const BATCH_COMMANDS: usize = 512;
 const BATCH_BYTES: usize = 512 << 10;
-/// Entries under way: one is written here while the one before is at the members.
+/// The number of entries in flight: one is written locally while the previous one is replicated.
 const UNDER_WAY: usize = 2;
-/// Commands that wait; more are refused.
+/// The queue's capacity; further commands are rejected.
 pub(super) const QUEUE: usize = 8192;
 
-/// A command that stands in the log and was applied.
+/// A command that was committed and applied.
 #[derive(Debug)]
 pub(crate) struct Committed {
-    /// Its place.
+    /// Its log index.
     pub index: u64,
     /// Its term.
     pub term: u64,
-    /// What applying it gave.
+    /// The result of applying it.
     pub outcome: Result<pb::Reply>,
 }
 
-/// A command that waits, and who waits for it.
+/// A queued command and its reply channel.
 pub(super) struct Pending {
     pub(super) proposal: Proposal,
     pub(super) done: oneshot::Sender<Result<Committed>>,
 }
 
-/// Runs until the queue is closed, in a cluster of so many members.
+/// Runs until the queue is closed. `members` is the cluster's size.
 pub(super) async fn run(raft: Raft, members: usize, mut queue: mpsc::Receiver<Pending>) {
-    // Alone, a second entry would only wait for the same disk, and keep later commands from joining it.
+    // With a single member, a second entry would only wait for the same disk, and later commands could not join it.
     let slots = Arc::new(Semaphore::new(members.clamp(1, UNDER_WAY)));
     let mut kept: Option<Pending> = None;
     loop {
@@ -79,7 +79,7 @@ async fn write(raft: &Raft, batch: Vec<Pending>) {
         }
         Err(error) => {
             let error = match error {
-                // The entry may stand in the log of another member, so nobody may try it again.
+                // The entry may be in another member's log, so it must not be retried.
                 RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Error::LeaderChanged,
                 RaftError::APIError(other) => Error::raft("a write")(other),
                 RaftError::Fatal(_) => Error::Stopped,

@@ -11,12 +11,12 @@ use super::types::{LogId, Raft};
 use super::{Node, REQUEST_TIME};
 use crate::error::{Error, Result};
 
-/// Reads that wait for a round; more are refused.
+/// The queue's capacity; further reads are rejected.
 pub(super) const QUEUE: usize = 16384;
-/// How long a round is tried again while the members do not answer.
+/// How long a round is retried while the members do not respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Who waits for a read index: the index and the leader's term.
+/// The reply channel for a read index and the leader's term.
 pub(super) type Waiting = oneshot::Sender<Result<(u64, u64)>>;
 
 /// Runs until the queue is closed. Only a leader's rounds succeed.
@@ -52,7 +52,7 @@ async fn round(raft: &Raft, floor: Option<LogId>) -> Result<(u64, u64)> {
 }
 
 impl Node {
-    /// Waits until this member has applied all that was committed when the call came; answers that index and the term.
+    /// Waits until this member has applied everything committed before the call. Returns that index and the term.
     pub(crate) async fn read_index(&self) -> Result<(u64, u64)> {
         let deadline = Instant::now() + REQUEST_TIME;
         loop {
@@ -75,7 +75,7 @@ impl Node {
     }
 
     pub(super) async fn read_index_here(&self) -> Result<(u64, u64)> {
-        // A round of reads would renew the members' lease.
+        // A read round would renew the leader lease on the members.
         if self.is_leaving() {
             return Err(Error::NotLeader);
         }
@@ -92,7 +92,7 @@ impl Node {
         Ok((answer.log_index, answer.term))
     }
 
-    /// Waits until an entry is applied here.
+    /// Waits until this member has applied an entry.
     pub(super) async fn applied(&self, index: u64, deadline: Instant) -> Result<()> {
         let mut views = self.0.outlet.views.clone();
         let reached = views.wait_for(|view| view.applied >= index);

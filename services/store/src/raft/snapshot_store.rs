@@ -23,14 +23,14 @@ use crate::mvcc::{SnapshotReader, State};
 pub(crate) struct Damaged {
     /// The file.
     pub path: PathBuf,
-    /// The last entry that it held, by its name, and the term of that entry.
+    /// The index and term of its last entry, from the file name.
     pub last: (u64, u64),
-    /// What is wrong with it.
+    /// The error from reading it.
     pub error: Error,
 }
 
 impl Damaged {
-    /// It cannot be done without.
+    /// The error for when the log cannot replace this snapshot.
     pub(super) fn refused(&self, why: impl std::fmt::Display) -> Error {
         let what = "and cannot be made again from the log";
         Error::data(&self.path, format!("{}, {what}: {why}; restore the data directory from a copy", self.error))
@@ -40,7 +40,7 @@ impl Damaged {
 /// The last log index that a snapshot on disk covers. The channel closes when the state machine exits.
 pub(super) type DurableIndex = watch::Receiver<Option<u64>>;
 
-/// The folder. Clones share it.
+/// The snapshot directory. Clones share it.
 #[derive(Clone)]
 pub(crate) struct SnapshotStore {
     dir: PathBuf,
@@ -84,13 +84,13 @@ impl SnapshotStore {
         self.dir.join(format!("{}.tmp", self.scratch.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// Names sort by what they hold.
+    /// File names sort by their last entry.
     pub(super) fn name(&self, last: Option<LogId>) -> String {
         let (index, term) = last.map_or((0, 0), |id| (id.index, id.leader_id.term));
         format!("{index:016x}-{term:016x}")
     }
 
-    /// The snapshots, the newest first.
+    /// Lists the snapshots, newest first.
     fn kept(&self) -> Result<Vec<PathBuf>> {
         let mut kept = Vec::new();
         for entry in std::fs::read_dir(&self.dir)? {
@@ -103,15 +103,15 @@ impl SnapshotStore {
         Ok(kept)
     }
 
-    /// The newest one that can be used.
+    /// The latest usable snapshot.
     pub(super) fn newest(&self) -> Result<Option<PathBuf>> {
         let kept = self.kept()?;
         let damaged = self.damaged.lock();
         Ok(kept.into_iter().find(|path| !damaged.contains(path)))
     }
 
-    /// The state of the newest sound snapshot, or an empty one, and the damaged ones that are newer. A disk that fails,
-    /// another cluster's or a later version's file are no damage: they are refused.
+    /// Returns the state of the latest valid snapshot, or an empty state, and any newer damaged snapshots. An I/O
+    /// error, or a file from another cluster or a later version, is an error rather than damage.
     pub(super) fn load_newest(&self) -> Result<(State, SnapshotMeta, Vec<Damaged>)> {
         let mut damaged = Vec::new();
         for path in self.kept()? {
@@ -134,11 +134,11 @@ impl SnapshotStore {
         Ok((State::default(), SnapshotMeta::default(), damaged))
     }
 
-    /// Makes a durable scratch file the newest snapshot and removes older ones.
+    /// Renames a synced temporary file to be the latest snapshot, and removes older ones.
     pub(super) fn keep(&self, scratch: &Path, last: Option<LogId>) -> Result<PathBuf> {
         let path = self.dir.join(format!("{}.snap", self.name(last)));
         for damaged in self.damaged.lock().iter() {
-            // A second name, as the new one may have the first.
+            // Add a second name, since the new snapshot may take the first.
             let aside = damaged.with_extension("snap.broken");
             if let Err(error) = std::fs::hard_link(damaged, &aside) {
                 tracing::warn!(file = %damaged.display(), %error, "discarding a corrupt snapshot");
@@ -175,7 +175,7 @@ impl SnapshotStore {
     }
 }
 
-/// The last entry that a snapshot holds, by its name.
+/// Parses a snapshot's last entry from its file name.
 fn last_of(path: &Path) -> Option<(u64, u64)> {
     let (index, term) = path.file_stem()?.to_str()?.split_once('-')?;
     Some((u64::from_str_radix(index, 16).ok()?, u64::from_str_radix(term, 16).ok()?))

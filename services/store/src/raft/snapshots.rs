@@ -3,14 +3,15 @@ use std::time::Duration;
 
 use super::{Inner, Node};
 
-/// Bytes of log entries after which a snapshot is due, at least.
+/// The minimum size in bytes of the log entries between snapshots.
 const SNAPSHOT_BYTES: usize = 4 << 20;
-/// Bytes and number of entries kept though they are in a snapshot, for members that are a little behind.
+/// The bytes and number of entries retained after a snapshot, for slightly lagging members.
 const KEPT_BYTES: usize = 1 << 20;
 const KEPT_ENTRIES: usize = 1000;
 
 impl Node {
-    /// Has a snapshot made when the log after the last one has grown larger than the state, and drops what is in one.
+    /// Triggers a snapshot when the log since the last one outgrows the state, and purges entries that a snapshot
+    /// covers.
     pub(super) async fn keep_log_short(self) {
         let mut ticks = tokio::time::interval(Duration::from_secs(1));
         let Inner { log, raft, settings, .. } = &*self.0;

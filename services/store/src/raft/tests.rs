@@ -51,6 +51,6 @@ async fn a_machine_begins_where_its_snapshot_ends() {
     let (mut again, outlet) = Machine::open(dir.path(), 1).unwrap();
     assert_eq!(outlet.views.borrow().state.hash(0).unwrap(), before);
     assert_eq!(again.applied_state().await.unwrap().0.map(|id| id.index), Some(10));
-    // Another cluster's snapshot is refused.
+    // Another cluster's snapshot is rejected.
     assert!(Machine::open(dir.path(), 2).is_err());
 }

@@ -9,7 +9,7 @@ use trireme_proto::raft::v1 as pb;
 use crate::error::{Error, Result};
 
 openraft::declare_raft_types!(
-    /// What the store instantiates the library with.
+    /// The store's openraft types.
     pub(crate) TypeConfig:
         D = Batch,
         R = Outcomes,
@@ -26,18 +26,18 @@ pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Member>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type Raft = openraft::Raft<TypeConfig>;
 
-/// A member of the cluster, as all of them know it.
+/// A cluster member, as recorded in the Raft membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Member {
     /// Its `--name`.
     pub name: String,
-    /// Where other members reach it.
+    /// Its peer URLs.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
+    /// Its client URLs.
     pub client_urls: Vec<String>,
 }
 
-/// A command on its way into the log.
+/// A proposed command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
     /// The trace context of the proposing span; empty if the write is not traced.
@@ -50,7 +50,7 @@ pub(crate) struct Proposal {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Batch(pub(crate) Arc<[Proposal]>);
 
-/// What applying a batch gave, one outcome a command. It never leaves the process.
+/// The results of applying a batch, one per command. They never leave the process.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcomes {
     #[serde(skip)]
@@ -162,7 +162,7 @@ pub(crate) fn meta_from_proto(meta: pb::SnapshotMeta) -> SnapshotMeta {
     }
 }
 
-/// Bytes an entry takes, about.
+/// An entry's approximate size in bytes.
 pub(crate) fn entry_size(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(batch) => batch.0.iter().map(|p| p.command.len() + 96).sum(),

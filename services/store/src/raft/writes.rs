@@ -17,7 +17,7 @@ use super::{Node, REQUEST_TIME};
 use crate::error::{Error, Result};
 
 impl Node {
-    /// Puts a command through the log. The reply comes when it was applied, by this member too.
+    /// Proposes a command, and returns the reply once this member has applied it.
     pub(crate) async fn propose(&self, op: Op) -> Result<pb::Reply> {
         let (span, traceparent) = crate::trace::propose();
         let command: Bytes = pb::Command { op: Some(op) }.encode_to_vec().into();
@@ -47,7 +47,7 @@ impl Node {
             } else if let Some(reply) = self.propose_at(leader, &proposal, deadline).await? {
                 return reply;
             }
-            // The leader is changing: nothing was written, so it is tried again.
+            // The leader is changing. Nothing was written, so retry.
             if Instant::now() >= deadline {
                 return Err(Error::TimedOut);
             }
@@ -65,7 +65,8 @@ impl Node {
         committed.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Proposes at another member. Nothing means that it does not lead, or was not reached, and nothing was written.
+    /// Forwards a proposal to another member. `None` means that it is not the leader or was unreachable, and nothing
+    /// was written.
     async fn propose_at(
         &self,
         leader: u64,
@@ -83,18 +84,18 @@ impl Node {
             Ok(Err(status)) if status.message() == Error::LeaderChanged.to_string() => {
                 return Err(Error::LeaderChanged);
             }
-            // It may have been written: nobody may try it again.
+            // It may have been written, so it must not be retried.
             Ok(Err(_)) => return Err(Error::LeaderFailed),
             Ok(Ok(answer)) => answer.into_inner(),
         };
-        // What this client reads here next has to show its write.
+        // The client's next read from this member must see its write.
         self.applied(answer.log_index, deadline).await?;
         let reply = pb::Reply::decode(answer.reply).map_err(Error::decode("the leader's reply"))?;
         Ok(Some(if reply.error == 0 { Ok(reply) } else { Err(Error::from_number(reply.error)) }))
     }
 }
 
-/// Whether a call failed before it left: the connection was never there.
+/// Whether a call failed before it was sent, because no connection was established.
 fn was_not_sent(status: &tonic::Status) -> bool {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {

@@ -1,4 +1,4 @@
-//! Several members.
+//! Tests with several members.
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
@@ -9,7 +9,7 @@ use crate::history::Load;
 use crate::support::Cluster;
 use crate::watch::{check_each_once, open, read_until};
 
-/// These members come to serve and have the same data.
+/// Asserts that these members become ready and hold the same data.
 async fn assert_same_data(cluster: &Cluster, members: &[usize]) {
     cluster.ready(members[0]).await;
     let revision = cluster.client(members[0]).read_index().await.unwrap().revision;
@@ -46,7 +46,7 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
         assert!(pause < Duration::from_secs(3), "{pause:?}");
         record.judge(&cluster.client(survivor)).await;
 
-        // The watch at a survivor saw every put under its prefix from the mark on, once.
+        // The watch on a survivor saw every put under its prefix since the mark exactly once.
         let last = cluster.client(survivor).put("load/end", "x").await.unwrap();
         let events = read_until(&mut watch, last).await;
         let seen: Vec<i64> =
@@ -63,8 +63,8 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
     }
 }
 
-/// As after a kill, though nothing tells that the leader is gone: its connections stay. No client of the others waits for
-/// it, not even those whose writes were handed to it.
+/// Like a kill, but the leader's connections stay open, so nothing signals that it is gone. No client of another member
+/// hangs on it, even one whose write was forwarded to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_falls_silent_is_replaced_and_nobody_waits_for_it() {
     let cluster = Cluster::start(3, &[]).await;
@@ -82,7 +82,7 @@ async fn a_leader_that_falls_silent_is_replaced_and_nobody_waits_for_it() {
         record.puts.len(),
         record.refused
     );
-    // Half of what a write may take: an answer that does not come is given up before.
+    // Half the write timeout: a lost response is abandoned sooner than that.
     assert!(pause < Duration::from_secs(3) && longest < Duration::from_millis(3500), "{pause:?} {longest:?}");
     cluster.thaw(leader);
     record.judge(&cluster.client(leader)).await;
@@ -103,7 +103,7 @@ async fn two_of_five_dead_all_works_three_dead_it_refuses() {
     cluster.kill(third);
     let refused = timeout(TIMEOUT, client.put("a", "3")).await.unwrap().unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unavailable, "{refused:?}");
-    // What may be stale is still answered.
+    // Serializable reads are still served.
     let list = client.list("a", true).await.unwrap();
     assert!(list.kvs[0].mod_revision > first);
     cluster.restart(&[leader, second, third]).await;
@@ -129,8 +129,8 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot_and_its_watches_go_on()
     while let Some(put) = puts.join_next().await {
         put.unwrap();
     }
-    // When the file is gone that was the log while the other was there, the log cannot bring the other up to date. It goes
-    // when all of it is in a snapshot, and the next of those is due when more was written than the state holds.
+    // Once the log file from before the outage is deleted, the member cannot catch up from the log. The file is deleted
+    // when a snapshot covers it, and the next snapshot is due once the writes exceed the state's size.
     poll::found("the leader's log to be cut", TIMEOUT, async || {
         let last = client.put("big/0", vec![b'x'; 100_000]).await.unwrap();
         client.compact(last - 1).await.unwrap();
@@ -151,7 +151,8 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot_and_its_watches_go_on()
     check_each_once(&read_until(&mut watch, last).await, first..=last, 1);
 }
 
-/// It may have voted for what it does not have any more, so that nothing is given to it unasked; but it takes nobody with it.
+/// The member may have acknowledged entries that it no longer has, so it is not repopulated automatically. It must not
+/// bring down other members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_lost_its_data_does_not_end_the_leader() {
     let mut cluster = Cluster::start(3, &[]).await;
@@ -160,7 +161,7 @@ async fn a_member_that_lost_its_data_does_not_end_the_leader() {
     for i in 0..20 {
         cluster.client(leader).put(&format!("a/{i}"), "x").await.unwrap();
     }
-    // All have it, and the leader knows.
+    // All members have the data, and the leader knows that.
     assert_same_data(&cluster, &[0, 1, 2]).await;
     cluster.kill(wiped);
     std::fs::remove_dir_all(cluster.data_dir(wiped)).unwrap();
@@ -185,7 +186,7 @@ async fn any_member_serves() {
     for i in 0..3 {
         let client = cluster.client(i);
         let revision = client.put("who", format!("{i}")).await.unwrap();
-        // The one that wrote sees it at once, even with reads that may be stale.
+        // The writer sees its write immediately, even with serializable reads.
         let read = client.list("who", true).await.unwrap();
         assert_eq!(read.kvs[0].mod_revision, revision);
         let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
@@ -232,7 +233,8 @@ async fn a_lead_that_nobody_can_take_is_kept_and_holds_nothing_up() {
     let asked = tokio::spawn(async move {
         asking.maintenance().move_leader(pb::MoveLeaderRequest { target_id: target }).await.unwrap_err()
     });
-    // A leader that is about to go accepts nothing: one that waited for its successor would refuse these in the end.
+    // A leader that is stepping down accepts nothing, so these writes would eventually fail if it waited for its
+    // successor.
     while !asked.is_finished() {
         client.put("meanwhile", "x").await.unwrap();
     }

@@ -1,4 +1,4 @@
-//! Load that writes down what it did and what it was told, and a judge of that record.
+//! A load generator that records its history, and a checker for that history.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
@@ -9,14 +9,14 @@ use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::support::{Client, shared};
 
-/// One acknowledged swap of the register: from which revision to which.
+/// An acknowledged swap of the register, with its old and new revisions.
 #[derive(Debug, Clone, Copy)]
 struct Swap {
     from: i64,
     to: i64,
 }
 
-/// What the clients saw.
+/// The history that the clients observed.
 #[derive(Debug, Default)]
 pub(crate) struct Record {
     swaps: Vec<Swap>,
@@ -24,13 +24,13 @@ pub(crate) struct Record {
     pub(crate) puts: Vec<(String, i64)>,
     /// When acknowledged writes began and ended.
     pub(crate) acknowledged: Vec<(Instant, Instant)>,
-    /// The longest that a client waited for an answer, whatever it was.
+    /// The longest latency of any request, successful or not.
     pub(crate) longest: Duration,
     pub(crate) refused: usize,
     faults: Vec<String>,
 }
 
-/// Load by some clients, until it is stopped.
+/// Clients that generate load until stopped.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     tasks: JoinSet<()>,
@@ -63,7 +63,7 @@ impl Load {
         self.record.lock().await.acknowledged.len()
     }
 
-    /// Waits until more than so many further writes are acknowledged.
+    /// Waits until more than `more` further writes are acknowledged.
     pub(crate) async fn goes_on(&self, more: usize) {
         let before = self.acknowledged().await;
         poll::found("writes to go on", TIMEOUT, async || (self.acknowledged().await > before + more).then_some(()))
@@ -93,7 +93,7 @@ async fn step(
         if stop.load(Ordering::Relaxed) {
             return Some(None);
         }
-        // A read has to show at least what was acknowledged to anyone before it began.
+        // A read must reflect every write that was acknowledged to any client before it began.
         let floor = newest.load(Ordering::SeqCst);
         let asked = Instant::now();
         let answer = tokio::time::timeout(limit, client.get(REGISTER)).await;
@@ -145,7 +145,7 @@ impl Record {
         self.longest = self.longest.max(since.elapsed());
     }
 
-    /// Judges the record against what is in the store at the end.
+    /// Checks the history against the store's final contents.
     pub(crate) async fn judge(&self, client: &Client) {
         assert!(self.faults.is_empty(), "{:?}", self.faults);
         let kvs = client.list("load/", false).await.unwrap().kvs;
@@ -153,7 +153,7 @@ impl Record {
         for (key, revision) in &self.puts {
             assert_eq!(there.get(key.as_bytes()), Some(revision), "{key} was acknowledged");
         }
-        // Nobody swapped away what another swap had already replaced, and revisions are given once.
+        // No two swaps replaced the same revision, and revisions are unique.
         let mut froms: Vec<_> = self.swaps.iter().map(|s| s.from).collect();
         let mut tos: Vec<_> = self.swaps.iter().map(|s| s.to).chain(self.puts.iter().map(|(_, r)| *r)).collect();
         for list in [&mut froms, &mut tos] {
@@ -167,7 +167,7 @@ impl Record {
         assert!(self.swaps.iter().all(|s| s.to <= last.mod_revision));
     }
 
-    /// The time from a moment to the first acknowledgement of a write that began after it.
+    /// The time from `moment` until the first acknowledgement of a write that began after it.
     pub(crate) fn resumed_after(&self, moment: Instant) -> Duration {
         let later = self.acknowledged.iter().filter(|(began, _)| *began >= moment);
         later.map(|(_, ended)| *ended - moment).min().expect("a write after the moment")

@@ -1,4 +1,4 @@
-//! The store as its clients see it: real processes, mutual TLS, `kill -9`.
+//! Black-box tests of the store, with real processes, mutual TLS and `kill -9`.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stdout, reason = "shown for tests that fail")]
 

@@ -1,4 +1,4 @@
-//! One member.
+//! Tests with a single member.
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ async fn acknowledged_writes_survive_kill_9() {
     let mut last_revision = 0;
     for round in 0..4 {
         let load = Load::start(vec![cluster.client(0); 8]);
-        // Elsewhere in the life of a batch each time.
+        // Hit a different phase of a batch in each round.
         load.goes_on(100 + round * 37).await;
         cluster.kill(0);
         let record = load.stop().await;
@@ -25,7 +25,7 @@ async fn acknowledged_writes_survive_kill_9() {
         let revision = cluster.client(0).read_index().await.unwrap().revision;
         assert!(revision > last_revision);
         last_revision = revision;
-        // The next round's keys are the same ones.
+        // The next round uses the same keys.
         let delete = pb::DeleteRangeRequest { key: "load/".into(), range_end: "load0".into(), ..Default::default() };
         cluster.client(0).kv().delete_range(delete).await.unwrap();
     }
@@ -43,7 +43,7 @@ async fn the_log_is_cut_and_a_start_from_a_snapshot_has_everything() {
     while let Some(put) = puts.join_next().await {
         put.unwrap();
     }
-    // Half of it again, so that there is something to forget.
+    // Overwrite half of the keys, so that there is something to compact.
     for i in 0..150 {
         client.put(&format!("big/{i}"), vec![b'y'; 100_000]).await.unwrap();
     }
@@ -51,7 +51,7 @@ async fn the_log_is_cut_and_a_start_from_a_snapshot_has_everything() {
     client.compact(revision).await.unwrap();
     let wal = cluster.data_dir(0).join("wal");
     poll::found("the log to be cut", TIMEOUT, async || {
-        // A write, so that files change hands.
+        // Write, so that the files are rotated.
         client.put("tick", vec![b'z'; 50_000]).await.unwrap();
         let files = std::fs::read_dir(&wal).unwrap().map(|e| e.unwrap().metadata().unwrap().len());
         (files.sum::<u64>() < 30 << 20).then_some(())
@@ -105,12 +105,12 @@ async fn a_damaged_snapshot_is_made_again_from_the_log_or_refused() {
     })
     .await
     .unwrap();
-    // What was made again is whole.
+    // The recreated snapshot is intact.
     cluster.kill(0);
     cluster.restart(&[0]).await;
     assert_eq!(cluster.client(0).hash(0).await.unwrap(), hash);
 
-    // Without the log nothing can stand in, and the damaged file stays for whoever looks.
+    // Without the log, recovery is impossible. The damaged file remains for inspection.
     cluster.kill(0);
     damage(&files(".snap")[0]);
     let wal = cluster.data_dir(0).join("wal");
@@ -181,7 +181,7 @@ async fn leases_end_after_a_restart_too_and_never_early() {
     poll::found("the lease to end", TIMEOUT, async || client.get("leased").await.unwrap().is_none().then_some(()))
         .await
         .unwrap();
-    // The clock began anew with the new leader.
+    // The new leader restarted the TTL.
     assert!(restarted.elapsed() >= Duration::from_secs(3), "{:?}", restarted.elapsed());
 }
 
@@ -190,7 +190,7 @@ async fn strangers_are_refused() {
     let cluster = Cluster::start(1, &[]).await;
     assert!(cluster.client_with(0, false).get("a").await.is_err());
     assert!(cluster.client(0).get("a").await.is_ok());
-    // A second process on the same data, and other flags on the same data, get a clear word.
+    // A second process on the same data, or different flags for the same data, fails with a clear error.
     let twice = cluster.command(0).output().unwrap();
     assert!(!twice.status.success());
     let text = String::from_utf8_lossy(&twice.stderr).into_owned() + &String::from_utf8_lossy(&twice.stdout);
@@ -209,7 +209,7 @@ async fn a_full_store_takes_deletions_and_says_why() {
     assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
     let delete = pb::DeleteRangeRequest { key: "fill".into(), ..Default::default() };
     client.kv().delete_range(delete.clone()).await.unwrap();
-    // So deletes an API server: in a transaction.
+    // Delete in a transaction, as an API server does.
     let in_txn = pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) };
     client.kv().txn(pb::TxnRequest { success: vec![in_txn], ..Default::default() }).await.unwrap();
     assert!(client.status().await.unwrap().errors[0].contains("NOSPACE"));

@@ -78,7 +78,7 @@ impl Cluster {
         self.dir.path().join(&self.members[i].name)
     }
 
-    /// What a member wrote to its log.
+    /// A member's log output.
     pub(crate) fn log(&self, i: usize) -> String {
         std::fs::read_to_string(self.dir.path().join(format!("log{i}"))).unwrap()
     }
@@ -125,7 +125,7 @@ impl Cluster {
         self.members[i].child = Some(command.spawn().unwrap());
     }
 
-    /// Waits until a member answers linearizable reads.
+    /// Waits until a member serves linearizable reads.
     pub(crate) async fn ready(&self, i: usize) {
         poll::found(&format!("member {i} serves"), TIMEOUT, async || self.client(i).read_index().await.ok())
             .await
@@ -138,12 +138,12 @@ impl Cluster {
         child.wait().unwrap();
     }
 
-    /// The member's process stops where it is, and its connections stay: for others it is silent.
+    /// Suspends a member's process. Its connections stay open, but it does not respond.
     pub(crate) fn freeze(&self, i: usize) {
         self.signal(i, "STOP");
     }
 
-    /// It goes on.
+    /// Resumes a suspended member.
     pub(crate) fn thaw(&self, i: usize) {
         self.signal(i, "CONT");
     }
@@ -154,7 +154,7 @@ impl Cluster {
         assert!(sent.success(), "{sent}");
     }
 
-    /// Starts members that do not run, at once, and waits until each of them serves.
+    /// Starts stopped members concurrently, and waits until each one serves.
     pub(crate) async fn restart(&mut self, members: &[usize]) {
         for i in members {
             self.run(*i);
@@ -164,7 +164,7 @@ impl Cluster {
         }
     }
 
-    /// The member that leads, among those that run.
+    /// Returns the leader among the running members.
     pub(crate) async fn leader(&self) -> usize {
         poll::found("a leader", TIMEOUT, async || {
             for (i, _) in self.members.iter().enumerate().filter(|(_, m)| m.child.is_some()) {
@@ -195,7 +195,7 @@ impl Cluster {
         Client { channel: tls::channel(&url, Some(config), None).unwrap() }
     }
 
-    /// A request to a member's pages.
+    /// Requests a path on a member's health and metrics port.
     pub(crate) async fn page(&self, i: usize, path: &str) -> String {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", self.members[i].pages_port)).await.unwrap();
@@ -274,7 +274,7 @@ impl Client {
         Ok(self.maintenance().hash_kv(pb::HashKvRequest { revision }).await?.into_inner().hash)
     }
 
-    /// Puts a value; answers the revision.
+    /// Puts a value, and returns the revision.
     pub(crate) async fn put(&self, key: &str, value: impl Into<Bytes>) -> Answer<i64> {
         let request = pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
         Ok(self.kv().put(request).await?.into_inner().header.unwrap().revision)
@@ -295,7 +295,7 @@ impl Client {
         self.kv().compact(pb::CompactionRequest { revision, physical: true }).await.map(drop)
     }
 
-    /// Sets a key if it has that revision; answers the new revision, or that it had another one.
+    /// Sets a key if it has the expected revision. Returns the new revision, or `Err` on a mismatch.
     pub(crate) async fn swap(&self, key: &str, expected: i64, value: String) -> Answer<Result<i64, i64>> {
         let compare = pb::Compare {
             result: CompareResult::Equal as i32,

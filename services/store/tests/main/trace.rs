@@ -58,10 +58,10 @@ async fn a_traced_write_is_one_chain_over_all_members_and_is_told_once() {
     for span in all.iter().filter(|s| s.name == "mvcc.apply" || s.name == "raft.replicate") {
         assert_eq!(span.parent, one("raft.propose").id, "{span:?}");
     }
-    // No orphan.
+    // No span is orphaned.
     assert!(all.iter().all(|s| s.parent == CALLER || all.iter().any(|p| p.id == s.parent)), "{all:?}");
 
-    // A start applies the log again, but its spans were told.
+    // A restart replays the log, but does not emit its spans again.
     cluster.kill(leader);
     cluster.restart(&[leader]).await;
     let again = spans(&cluster, leader).await;

@@ -1,4 +1,4 @@
-//! Watches: each revision once, in order, whole.
+//! Watches deliver each revision once, in order and complete.
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -47,7 +47,7 @@ pub(crate) async fn read_until(stream: &mut Streaming<pb::WatchResponse>, revisi
     events
 }
 
-/// Every revision from one to another is there, with so many events, once, in order.
+/// Asserts that each of the revisions appears once, in order, with `each` events.
 pub(crate) fn check_each_once(events: &[Event], revisions: std::ops::RangeInclusive<i64>, each: usize) {
     let seen: Vec<i64> = events.iter().map(|e| e.kv.as_ref().unwrap().mod_revision).collect();
     let expected: Vec<i64> = revisions.flat_map(|r| std::iter::repeat_n(r, each)).collect();
@@ -87,7 +87,7 @@ async fn a_watcher_that_does_not_read_holds_up_nobody_and_misses_nothing() {
     let client = cluster.client(0);
     let first = put_three(&client, 0).await;
     let mut slow = open(&client, "w/", first + 1).await;
-    // Far more than the windows and queues on the way hold.
+    // Far more than the flow control windows and queues can hold.
     let mut puts = tokio::task::JoinSet::new();
     for i in 0..200 {
         let client = client.clone();
@@ -126,7 +126,7 @@ async fn a_compaction_ends_watches_of_what_is_gone_only() {
 async fn a_compaction_behind_a_slow_stream_ends_only_what_it_took_something_from() {
     let cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
-    // Two watches on one stream: one that will have missed something, one that waits for what is still to come.
+    // Two watches on one stream: one will miss events, and the other waits for a future revision.
     let first = client.put("a/0", "x").await.unwrap();
     let awaited = first + 6001;
     let create = |prefix: &str, id, start_revision| pb::WatchRequest {
@@ -145,7 +145,7 @@ async fn a_compaction_behind_a_slow_stream_ends_only_what_it_took_something_from
     for _ in 0..2 {
         assert!(stream.message().await.unwrap().unwrap().created);
     }
-    // Nobody reads: the windows on the way fill, then the stream falls behind what is kept for quick ones.
+    // The client does not read, so the windows fill and the stream falls behind the buffer of recent revisions.
     for batch in 0..60 {
         let puts = (0..100).map(|i| client.put("a/x", vec![b'x'; 4000 + batch + i]));
         futures::future::try_join_all(puts).await.unwrap();

@@ -20,54 +20,54 @@ const GROUP: &str = "kubernetes.authorization.GroupCheck";
 const RESOURCE: &str = "kubernetes.authorization.ResourceCheck";
 const DECISION: &str = "kubernetes.authorization.Decision";
 
-/// Answers for the user who sent a request.
+/// Authorizes on behalf of the requesting user.
 pub trait Authorizer: Debug + Send + Sync {
-    /// Whether the user, or the service account that the question names, may do this.
+    /// Whether the user, or the service account in the question, is authorized.
     fn authorize(&self, question: &Question) -> Answer;
 }
 
-/// What is asked. What is empty is not said.
+/// The attributes of an authorization check. Empty fields are unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Question {
-    /// Namespace and name of the service account that is asked about; none: the user who sent the request.
+    /// The namespace and name of the service account to check; `None` for the requesting user.
     pub service_account: Option<(String, String)>,
-    /// The verb of the API, or the method of a path outside of it.
+    /// The API verb, or the method of a non-resource request.
     pub verb: String,
-    /// The path of a request that is for no resource; none: it is for one.
+    /// The path of a non-resource request; `None` for a resource request.
     pub path: Option<String>,
-    /// The resource's group. Any version is meant.
+    /// The resource's group, in any version.
     pub group: String,
     /// The resource's plural name.
     pub resource: String,
     /// Its subresource.
     pub subresource: String,
-    /// Empty: of the whole cluster.
+    /// The namespace; empty for cluster scope.
     pub namespace: String,
     /// The object's name.
     pub name: String,
-    /// A selector of fields, as it was written.
+    /// A field selector, unparsed.
     pub field_selector: String,
-    /// A selector of labels, as it was written.
+    /// A label selector, unparsed.
     pub label_selector: String,
 }
 
-/// What an authorizer says.
+/// An authorizer's decision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether it is allowed. No opinion is no.
+    /// Whether it is allowed. No opinion counts as denied.
     pub allowed: bool,
-    /// Why.
+    /// The reason.
     pub reason: String,
-    /// What went wrong with the asking.
+    /// The error, if the check failed.
     pub error: Option<String>,
 }
 
-/// A question that is being put together.
+/// A check under construction.
 #[derive(Debug, Clone)]
 struct Check {
     whom: Arc<dyn Authorizer>,
     question: Question,
-    /// How much of it is said: the name of its type.
+    /// The builder's stage, which is the name of its type.
     stage: &'static str,
 }
 
@@ -89,7 +89,7 @@ pub fn authorizer(whom: Arc<dyn Authorizer>) -> Value {
     Value::opaque(Check { whom, question: Question::default(), stage: AUTHORIZER })
 }
 
-/// The value of the variable `authorizer.requestResource`: `about` says all but the verb.
+/// The value of the variable `authorizer.requestResource`. `about` specifies everything but the verb.
 #[must_use]
 pub fn resource_check(whom: Arc<dyn Authorizer>, about: Question) -> Value {
     Value::opaque(Check { whom, question: about, stage: RESOURCE })
@@ -113,7 +113,7 @@ impl Named for Answer {
     }
 }
 
-/// What reading a selector costs: its text, and a requirement for every two characters.
+/// The cost of parsing a selector: its text, plus one requirement per two characters.
 const SELECTOR: Price = |sizes| {
     let size = sizes.get(1).copied().unwrap_or(1);
     price::traverse(size).saturating_add(size.div_ceil(2).saturating_mul(50)).saturating_add(10)
@@ -173,7 +173,7 @@ pub(super) fn functions() -> Vec<Function> {
     functions
 }
 
-/// The question with one more thing said.
+/// Returns the check with one more attribute set.
 fn said(args: &[Value], stage: &'static str, say: fn(&mut Question, String)) -> Result<Value, Error> {
     let [check, Value::String(text)] = args else { return Err(Error::no_such_overload()) };
     let mut check = Check { stage, ..check.as_opaque::<Check>()?.clone() };

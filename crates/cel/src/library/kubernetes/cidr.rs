@@ -1,4 +1,4 @@
-//! Ranges of addresses: `cidr('192.168.0.0/24').containsIP('192.168.0.1')`.
+//! CIDR ranges: `cidr('192.168.0.0/24').containsIP('192.168.0.1')`.
 
 use std::net::IpAddr;
 
@@ -15,7 +15,7 @@ use crate::value::{Named, Value};
 
 const NAME: &str = "net.CIDR";
 
-/// An address as it was written, and how many bits the range shares.
+/// An unmasked address and its prefix length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cidr {
     address: IpAddr,
@@ -27,7 +27,7 @@ impl Named for Cidr {
         NAME
     }
 
-    /// How many bytes of an address the range looks at.
+    /// The prefix length in bytes.
     fn size(&self) -> u64 {
         u64::from(self.bits).div_ceil(8)
     }
@@ -56,7 +56,7 @@ impl Cidr {
     }
 }
 
-/// What Go says of a text that is no range.
+/// Go's error for an invalid CIDR.
 fn why_not(text: &str) -> String {
     let Some((address, bits)) = text.rsplit_once('/') else { return "no '/'".to_owned() };
     let Ok(parsed) = address.parse::<IpAddr>() else { return ip::why_not(address) };
@@ -115,7 +115,7 @@ pub(super) fn functions() -> Vec<Function> {
 const COMPARED: Range = Range { min: 1, max: 4 };
 const MASKED: Range = Range { min: 3, max: 7 };
 
-/// What reading the argument costs.
+/// The cost of parsing the argument.
 fn parsed(known: &[Known]) -> Range {
     known.get(1).map_or(Range::UNKNOWN, |text| text.size.by(price::traverse))
 }

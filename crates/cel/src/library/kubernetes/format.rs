@@ -15,18 +15,18 @@ use crate::value::{Named, Value};
 const NAME: &str = "kubernetes.NamedFormat";
 /// The form of a UUID.
 const UUID: &str = "(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{12}$";
-/// The longest expression that estimates reckon with.
+/// The maximum pattern length that estimates assume.
 const LONGEST: u64 = 128;
 
-/// A form that texts can have.
+/// A named string format.
 #[derive(Debug)]
 struct Format {
-    /// `format.` and this makes it.
+    /// The name of its constructor, after `format.`.
     call: &'static str,
     name: &'static str,
-    /// What is wrong with a text.
+    /// Validates a string.
     check: fn(&str) -> Vec<String>,
-    /// How many characters the regular expression has that stands for it in prices.
+    /// The length of the regular expression that represents it in cost calculations.
     pattern: u64,
 }
 
@@ -88,7 +88,7 @@ static FORMATS: [Format; 13] = [
     },
 ];
 
-/// Each gives the format at its place.
+/// Each returns the format at the same index.
 const MAKERS: [Body; 13] = [
     make::<0>, make::<1>, make::<2>, make::<3>, make::<4>, make::<5>, make::<6>, make::<7>, make::<8>, make::<9>,
     make::<10>, make::<11>, make::<12>,
@@ -143,7 +143,7 @@ pub(super) fn functions() -> Vec<Function> {
     functions
 }
 
-/// What is wrong with a text, if something is.
+/// Returns a string's validation errors, if any.
 fn validate(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
     let [format, Value::String(text)] = args else { return Err(Error::no_such_overload()) };
     let format: &&'static Format = format.as_opaque()?;

@@ -12,7 +12,7 @@ use crate::value::{Named, Value};
 
 pub(super) const NAME: &str = "net.IP";
 
-/// An address of either family. One of the fourth is never written as one of the sixth.
+/// An IPv4 or IPv6 address. IPv4-mapped IPv6 addresses are not allowed.
 impl Named for IpAddr {
     fn type_name(&self) -> &'static str {
         NAME
@@ -72,7 +72,7 @@ fn test(args: &[Value], test: fn(&IpAddr) -> bool) -> Result<Value, Error> {
     }
 }
 
-/// The address that `text` is.
+/// Parses an address.
 pub(super) fn parse(text: &str) -> Result<IpAddr, Error> {
     let quoted = quote(text);
     let plain = text.split_once('%').filter(|(ip, zone)| ip.contains(':') && !zone.is_empty());
@@ -90,7 +90,7 @@ pub(super) fn parse(text: &str) -> Result<IpAddr, Error> {
     }
 }
 
-/// What Go says of a text that is no address.
+/// Go's error for an invalid address.
 pub(super) fn why_not(text: &str) -> String {
     let why = match text.find(['.', ':', '%']) {
         None => "unable to parse IP".to_owned(),

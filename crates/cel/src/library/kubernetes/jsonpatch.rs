@@ -1,4 +1,4 @@
-//! `jsonpatch.escapeKey('a/b')`: a key as it stands in the path of a JSON patch.
+//! `jsonpatch.escapeKey('a/b')` escapes a key for the path of a JSON patch.
 
 use super::READ;
 use crate::error::Error;

@@ -29,5 +29,5 @@ pub(super) fn functions() -> Vec<Function> {
     all
 }
 
-/// What reading the text that is the first argument costs.
+/// The cost of reading the string in the first argument.
 const READ: Price = |sizes| price::traverse(sizes.first().copied().unwrap_or(1));

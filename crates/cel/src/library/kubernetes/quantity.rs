@@ -1,4 +1,4 @@
-//! Amounts: `quantity('1.5Gi').isGreaterThan(quantity('1G'))`.
+//! Quantities: `quantity('1.5Gi').isGreaterThan(quantity('1G'))`.
 
 use std::cmp::Ordering;
 
@@ -66,7 +66,7 @@ pub(super) fn order(order: Ordering) -> Value {
     Value::Int(order as i64)
 }
 
-/// The whole number that a quantity is, if it is one of 64 bits.
+/// The quantity as a 64-bit integer, if it is one.
 fn integer(quantity: &Quantity) -> Option<i64> {
     Some(quantity.value()).filter(|value| Quantity::from_value(*value, Format::DecimalSi) == *quantity)
 }
@@ -75,7 +75,7 @@ fn one(args: &[Value], function: fn(&Quantity) -> Result<Value, Error>) -> Resul
     function(args.first().ok_or_else(Error::no_such_overload)?.as_opaque()?)
 }
 
-/// Of a quantity and another, or a whole number.
+/// Applies `function` to a quantity and a second quantity or an integer.
 fn both(args: &[Value], function: fn(&Quantity, &Quantity) -> Value) -> Result<Value, Error> {
     match args {
         [a, Value::Int(b)] => Ok(function(a.as_opaque()?, &Quantity::from_value(*b, Format::DecimalExponent))),

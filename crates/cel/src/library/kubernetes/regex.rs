@@ -15,7 +15,7 @@ const SEARCH: Price = |sizes| match sizes {
     _ => 1,
 };
 
-/// Each character may be found by itself.
+/// Each character may be a separate match.
 const FOUND: Estimate = |known| match known {
     [text, pattern, ..] => {
         let range = Range {

@@ -13,15 +13,15 @@ use crate::value::{Named, Value};
 
 const NAME: &str = "kubernetes.Semver";
 
-/// A version. What it says of its build does not count.
+/// A version. Build metadata is ignored.
 #[derive(Debug, PartialEq, Eq)]
 struct Version {
     numbers: [u64; 3],
-    /// Of a version before the release.
+    /// The pre-release identifiers.
     before: Vec<Part>,
 }
 
-/// Numbers come before words.
+/// Numeric identifiers sort before alphanumeric ones.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
     Number(u64),
@@ -83,7 +83,7 @@ fn number(args: &[Value], place: usize) -> Result<Value, Error> {
     Ok(Value::Int(version.numbers[place].cast_signed()))
 }
 
-/// The version that a text is; if that is asked for, also of a text that has a `v` in front, or lacks numbers.
+/// Parses a version. With normalization, also accepts a leading `v` and missing components.
 fn read(args: &[Value]) -> Result<Version, Error> {
     let version = match args {
         [Value::String(text)] | [Value::String(text), Value::Bool(false)] => parse(text),
@@ -150,10 +150,10 @@ fn part(text: &str) -> Result<Part, String> {
     text.parse().map(Part::Number).map_err(|_| format!("strconv.ParseUint: parsing {quoted}: value out of range"))
 }
 
-/// `v1.02` as `1.2.0`.
+/// Normalizes `v1.02` to `1.2.0`.
 fn completed(text: &str) -> Result<String, String> {
     let plain = |part: &str| match part.trim_start_matches('0') {
-        // What follows the zeros is no digit, or nothing: one of them stays.
+        // If no digit follows the zeros, keep one of them.
         rest if rest.len() < part.len() && !rest.starts_with(|c: char| c.is_ascii_digit()) => format!("0{rest}"),
         rest => rest.to_owned(),
     };

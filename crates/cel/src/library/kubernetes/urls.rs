@@ -12,11 +12,11 @@ use crate::value::{Key, Map, Named, Value};
 
 const NAME: &str = "kubernetes.URL";
 
-/// The parts of an address, as they were written but for the host.
+/// The parts of a URL, as written except for the host.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Url {
     scheme: String,
-    /// What follows the scheme, if that is no path.
+    /// The text after the scheme, if it is not a path.
     opaque: String,
     user: String,
     /// With the port.
@@ -77,7 +77,7 @@ fn part(args: &[Value], part: fn(&Url) -> String) -> Result<Value, Error> {
     }
 }
 
-/// An address that a request could name, with its fragment apart.
+/// Parses a request URI, splitting off its fragment.
 fn read(text: &str) -> Result<Url, String> {
     request(text)?;
     let (address, fragment) = text.split_once('#').unwrap_or((text, ""));
@@ -89,12 +89,12 @@ fn failed(text: &str, why: &str) -> String {
     format!("parse {}: {why}", quote(text))
 }
 
-/// Reads what the first line of a request may name: an absolute path or address. The error is Go's.
+/// Parses a request URI: an absolute path or URL. The error is Go's.
 pub(super) fn request(text: &str) -> Result<Url, String> {
     parse(text).map_err(|why| failed(text, &why))
 }
 
-/// Whether Go's `url.ParseRequestURI` takes a text.
+/// Whether Go's `url.ParseRequestURI` accepts a text.
 #[must_use]
 pub fn is_request_uri(text: &str) -> bool {
     parse(text).is_ok()
@@ -171,7 +171,7 @@ enum Component {
     Query,
 }
 
-/// Puts characters where their codes stand.
+/// Decodes percent escapes.
 fn unescape(text: &str, place: Component) -> Result<String, String> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -182,7 +182,7 @@ fn unescape(text: &str, place: Component) -> Result<String, String> {
                 let code = after.get(..2).and_then(|code| std::str::from_utf8(code).ok());
                 let code = code.filter(|code| code.bytes().all(|b| b.is_ascii_hexdigit()));
                 let code = code.and_then(|code| u8::from_str_radix(code, 16).ok());
-                // In a host only what is not ASCII may be escaped, and the sign before a zone.
+                // In a host, only non-ASCII bytes and the `%` before a zone may be escaped.
                 match code.filter(|code| place != Component::Host || *code >= 0x80 || *code == b'%') {
                     Some(code) => out.push(code),
                     None => {
@@ -207,14 +207,14 @@ fn is_in_host(b: u8) -> bool {
 }
 
 impl Url {
-    /// An address of the sixth family stands without its brackets.
+    /// An IPv6 address is returned without its brackets.
     fn host_and_port(&self) -> (&str, &str) {
         let colon = self.host.rfind(':').filter(|colon| is_port(&self.host[*colon..]));
         let (host, port) = colon.map_or((&*self.host, ""), |colon| (&self.host[..colon], &self.host[colon + 1..]));
         (host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host), port)
     }
 
-    /// The path as it was written, if it was written well, else with its characters escaped.
+    /// The path as written if that is a valid encoding, or else escaped.
     fn escaped_path(&self) -> String {
         let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&b);
         if self.path.bytes().all(|b| is_plain(b) || b"!'()*[]%".contains(&b)) {
@@ -231,7 +231,7 @@ impl Url {
         })
     }
 
-    /// The values of the query by name. What is not well-formed is left out.
+    /// The query's values by name. Malformed pairs are skipped.
     fn query(&self) -> BTreeMap<Key, Value> {
         let mut found: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for pair in self.query.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';')) {

@@ -1,4 +1,4 @@
-//! Values of custom resources as expressions see them.
+//! Converts custom resource values to CEL values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use trireme_machinery::time;
 
 use crate::apiextensions::{Props, formats};
 
-/// The value that `json` is by its schema: texts of some formats are times and bytes, and fields go by their escaped names. It has
-/// passed the schema's other checks; what does not fit all the same stays as it is.
+/// Converts `json` according to its schema: strings of some formats become times or bytes, and fields get their escaped
+/// names. The value has passed the schema's other checks; anything that still does not match is left as it is.
 pub(crate) fn bind(props: &Props, json: &Json) -> Value {
     if props.int_or_string {
         return from_json(json);
@@ -25,13 +25,13 @@ pub(crate) fn bind(props: &Props, json: &Json) -> Value {
         }
         ("object", Json::Object(fields)) => {
             let known = |name: &str| props.properties.get(name).and_then(|props| Some((escape(name)?, props)));
-            // A field that is null is absent; an entry of a map is not.
+            // A null field is absent, but a null map entry is not.
             let fields =
                 fields.iter().filter(|(name, value)| !(value.is_null() && props.properties.contains_key(*name)));
             let fields = fields.map(|(name, value)| match (known(name), props.additional()) {
                 (Some((name, props)), _) => (name, bind(props, value)),
                 (None, Some(props)) => (name.clone(), bind(props, value)),
-                // Metadata of an object, and what is kept without a schema: only comparisons see it.
+                // Object metadata and preserved unknown fields are visible only to comparisons.
                 (None, None) => (name.clone(), from_json(value)),
             });
             let fields: BTreeMap<Key, Value> =
@@ -54,7 +54,7 @@ fn kind(props: &Props) -> ListKind {
     }
 }
 
-/// The time or the bytes that a text of this format is.
+/// Parses a string of this format as a time or as bytes.
 fn formatted(format: &str, text: &str) -> Option<Value> {
     match format {
         "byte" => STANDARD.decode(text).ok().map(|bytes| Value::Bytes(bytes.into())),

@@ -8,21 +8,21 @@ use trireme_cel::{ObjectType, Sizes, Type, escape};
 
 use crate::apiextensions::Props;
 
-/// The largest request, in bytes: nothing in it is larger.
+/// The maximum request size in bytes, which bounds every value.
 const MAX_REQUEST: u64 = 3 * 1024 * 1024;
-/// The fewest bytes of a text in JSON, and of a number.
+/// The minimum JSON size of a string and of a number, in bytes.
 const TEXT: u64 = 2;
 const NUMBER: u64 = 1;
-/// The longest name of an object, in characters.
+/// The maximum length of an object name, in characters.
 const MAX_NAME: i64 = 253;
 
-/// What is known of a value.
+/// The CEL type and size bounds of a value.
 #[derive(Debug, Clone)]
 pub(crate) struct Declared {
     pub(crate) ty: Type,
-    /// The most characters, bytes, elements or entries; 0 of what has none.
+    /// The maximum number of characters, bytes, elements or entries; 0 for other types.
     max: u64,
-    /// The fewest bytes that it takes in JSON.
+    /// The minimum JSON size in bytes.
     smallest: u64,
     parts: Parts,
 }
@@ -30,13 +30,14 @@ pub(crate) struct Declared {
 #[derive(Debug, Clone)]
 enum Parts {
     None,
-    /// Of a list, or the values of a map.
+    /// The elements of a list, or the values of a map.
     Each(Box<Declared>),
     Fields(BTreeMap<Arc<str>, Declared>),
 }
 
 impl Declared {
-    /// What `props` says of a value; none if rules can't see it. `name` is what messages call its type.
+    /// Derives the declaration from `props`; `None` if rules cannot see the value. `name` is the type's name in
+    /// messages.
     pub(crate) fn new(props: &Props, is_root: bool, name: &str) -> Option<Self> {
         if props.int_or_string {
             let max = props.max_length.map_or(MAX_REQUEST - 2, four_bytes);
@@ -120,7 +121,7 @@ impl Declared {
         Self { ty, max: 0, smallest, parts: Parts::Fields(fields) }
     }
 
-    /// What is known of each element of a list, or value of a map.
+    /// The declaration of a list's elements or a map's values.
     pub(crate) fn each(&self) -> Option<&Self> {
         match &self.parts {
             Parts::Each(each) => Some(each),
@@ -128,7 +129,7 @@ impl Declared {
         }
     }
 
-    /// What is known of a field.
+    /// The declaration of a field.
     pub(crate) fn field(&self, name: &str) -> Option<&Self> {
         match &self.parts {
             Parts::Fields(fields) => fields.get(escape(name)?.as_str()),
@@ -136,13 +137,13 @@ impl Declared {
         }
     }
 
-    /// How often such a value can be in one request, if nothing else bounds that.
+    /// How many such values fit in one request, for when there is no other bound.
     pub(crate) fn most_often(&self) -> u64 {
         MAX_REQUEST / (self.smallest + 1)
     }
 }
 
-/// Sizes of what `self` and `oldSelf` lead to.
+/// Size estimates for paths from `self` and `oldSelf`.
 impl Sizes for Declared {
     fn max(&self, path: &[Rc<str>]) -> Option<u64> {
         let mut at = self;
@@ -158,7 +159,8 @@ impl Sizes for Declared {
     }
 }
 
-/// Whether a schema names all that rules see of any object. Then nothing is added to it: upstream's `WithTypeAndObjectMeta`.
+/// Whether a schema declares all the type and metadata fields that rules see on any object. If so, nothing is added, as
+/// in upstream's `WithTypeAndObjectMeta`.
 fn declares_identity(props: &Props) -> bool {
     let is_text = |path: &str| props.find(path, false).is_ok_and(|(found, _)| found.ty == "string");
     [".apiVersion", ".kind", ".metadata.name", ".metadata.generateName"].into_iter().all(is_text)

@@ -1,4 +1,4 @@
-//! Schemas of definitions as the Common Expression Language sees them.
+//! CEL support for the schemas of definitions.
 //!
 //! Upstream: `k8s.io/apiserver/pkg/cel/common`.
 

@@ -5,16 +5,16 @@ use trireme_cel::{Env, Expression, Type};
 use super::declare::Declared;
 use crate::apiextensions::Rule;
 
-/// A rule of a value, or what is wrong with it.
+/// A compiled rule, or its compile error.
 #[derive(Debug)]
 pub(crate) struct Compiled {
     pub(crate) rule: Result<Expression, String>,
-    /// The expression that makes the message, if the rule has one.
+    /// The message expression, if the rule has one.
     pub(crate) message: Option<Result<Expression, String>>,
 }
 
 impl Compiled {
-    /// Reads a rule of values of which `declared` is known. None if there is nothing to read.
+    /// Compiles a rule for values of the `declared` type. Returns `None` if the rule is empty.
     pub(crate) fn new(declared: &Declared, rule: &Rule) -> Option<Self> {
         if rule.rule.trim().is_empty() {
             return None;
@@ -36,7 +36,7 @@ impl Compiled {
         Some(Self { rule: compiled, message })
     }
 
-    /// Whether it compares with the value as it was.
+    /// Whether the rule refers to the old value.
     pub(crate) fn uses_old(&self) -> bool {
         self.rule.as_ref().is_ok_and(|rule| rule.uses("oldSelf"))
     }

@@ -15,22 +15,22 @@ use super::bind::bind;
 use super::{Compiled, Declared};
 use crate::apiextensions::{Props, Rule, ratcheting};
 
-/// The longest message that an expression may make, in bytes.
+/// The maximum length of a message expression's result, in bytes.
 const MAX_MESSAGE: usize = 5 * 1024;
-/// Said when other mistakes come first.
+/// Reported when other errors prevent the rules from running.
 const UNCHECKED: &str = "some validation rules were not checked because the object was invalid; correct the existing errors to \
                          complete validation";
 
-/// The rules of a value and of its parts.
+/// The rules of a value and of its children.
 #[derive(Debug, Default)]
 pub(crate) struct Rules {
     own: Vec<Ready>,
-    /// Of the elements of a list, or of the values of a map.
+    /// The rules of a list's elements or a map's values.
     each: Option<Box<Rules>>,
     fields: BTreeMap<String, Rules>,
 }
 
-/// A rule that can run.
+/// A successfully compiled rule.
 #[derive(Debug)]
 struct Ready {
     program: Result<Program, String>,
@@ -38,23 +38,24 @@ struct Ready {
     uses_old: bool,
 }
 
-/// A value as it was, as far as it can be told which that is.
+/// A value's old counterpart, if the two can be correlated.
 #[derive(Debug, Clone, Copy)]
 struct Before<'a> {
     value: Option<&'a Value>,
-    /// Whether the value, or the next thing around it that has an old value, did not change.
+    /// Whether the value, or its nearest ancestor that has an old value, is unchanged.
     same: bool,
-    /// Whether that is looked for at all.
+    /// Whether ratcheting applies.
     ratchets: bool,
 }
 
 impl Rules {
-    /// The rules of a schema; none if it has none.
+    /// The rules of a schema, or `None` if it has none.
     pub(crate) fn new(props: &Props) -> Option<Self> {
         Self::compile(props, true)
     }
 
-    /// The rules that the default of a schema breaks, when it stays or when it is new. All defaults share one `meter`.
+    /// The rules that a schema's default violates, as an unchanged value or as a new one. All defaults share one
+    /// `meter`.
     pub(crate) fn check_default(
         props: &Props,
         default: &Value,
@@ -102,7 +103,8 @@ impl Rules {
         has_any.then_some(rules)
     }
 
-    /// What an object breaks. `errors` is what is wrong with it already: some of that makes it pointless to ask.
+    /// The rules that an object violates. `errors` holds its existing errors, some of which cause the rules to be
+    /// skipped.
     pub(crate) fn check(
         &self,
         props: &Props,
@@ -121,7 +123,8 @@ impl Rules {
         self.run(props, object, old, false, interrupt).errors
     }
 
-    /// The rules that are broken where an update changes nothing. No others are run: [`Self::check`] has let them pass.
+    /// The rules violated by values that an update leaves unchanged. Other rules are not run, because [`Self::check`]
+    /// has already passed them.
     pub(crate) fn warnings(
         &self,
         props: &Props,
@@ -142,13 +145,13 @@ impl Rules {
     ) -> Checker {
         let mut checker = Checker::new(Meter::new(limit::REQUEST), interrupt, only_warns);
         let before = Before { value: old, same: ratcheting::is_unchanged(props, object, old), ratchets: true };
-        // An error here only says that the budget or the time is spent, and it is told already.
+        // An error here only means that the budget or time ran out, which has already been reported.
         _ = checker.value(self, props, object, before, &Path::nil());
         checker
     }
 }
 
-/// Nothing more is checked.
+/// Stops all further checks.
 struct Spent;
 
 struct Checker {
@@ -156,7 +159,7 @@ struct Checker {
     interrupt: Interrupt,
     errors: ErrorList,
     warnings: Vec<String>,
-    /// Only rules are run that are no more than a warning where they are broken.
+    /// Run only rules whose violation would be a warning.
     only_warns: bool,
 }
 
@@ -194,7 +197,7 @@ impl Checker {
         Ok(())
     }
 
-    /// The rules of this very value.
+    /// Runs the rules of this value, excluding those of its children.
     fn own(&mut self, rules: &Rules, props: &Props, value: &Value, old: Before<'_>, at: &Path) -> Result<(), Spent> {
         if rules.own.is_empty() || (self.only_warns && !old.same) {
             return Ok(());
@@ -257,7 +260,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Runs one expression, which may cost as much as one may and as is left.
+    /// Runs one expression, limited by the per-expression cost limit and the remaining budget.
     fn run(&mut self, program: &Program, variables: &[(&str, Cel); 2]) -> Result<Cel, Failed> {
         let mut meter = Meter::new(limit::CALL).interrupted_by(&self.interrupt);
         let result = program.evaluate(variables, &mut meter);
@@ -267,7 +270,7 @@ impl Checker {
         result.map_err(Failed::Of)
     }
 
-    /// The message that an expression makes, if it makes a good one.
+    /// The result of a message expression, if it is a valid message.
     fn message(&mut self, program: &Program, variables: &[(&str, Cel); 2]) -> Option<String> {
         let Ok(Cel::String(text)) = self.run(program, variables) else { return None };
         let text = text.trim();
@@ -276,19 +279,19 @@ impl Checker {
     }
 }
 
-/// Why an expression has no value.
+/// Why an evaluation failed.
 enum Failed {
-    /// All together cost too much.
+    /// The shared cost budget is exhausted.
     Budget,
     Of(Error),
 }
 
-/// What messages call a rule.
+/// A rule's name in messages.
 fn name(rule: &Rule) -> &str {
     if rule.message.is_empty() { rule.rule.trim() } else { rule.message.trim() }
 }
 
-/// The mistake that a broken rule is.
+/// The error for a violated rule.
 fn broken(rule: &Rule, props: &Props, value: &Value, at: &Path, message: Option<String>) -> field::Error {
     let detail = message.unwrap_or_else(|| match rule.message.trim() {
         "" => format!("failed rule: {}", name(rule)),
@@ -301,7 +304,7 @@ fn broken(rule: &Rule, props: &Props, value: &Value, at: &Path, message: Option<
     let error = match rule.reason.as_deref() {
         Some("FieldValueForbidden") => return field::forbidden(&at, detail),
         Some("FieldValueRequired") => return field::required(&at, detail),
-        // Upstream tells no message there.
+        // Upstream includes no message here.
         Some("FieldValueDuplicate") => field::duplicate(&at, value),
         _ => field::invalid(&at, value, detail),
     };
@@ -309,7 +312,7 @@ fn broken(rule: &Rule, props: &Props, value: &Value, at: &Path, message: Option<
 }
 
 impl<'a> Before<'a> {
-    /// A field or an element, as it is `now` and as it `was`.
+    /// Descends to a field or element, given its value `now` and what it `was`.
     fn part(self, props: &Props, now: &Value, was: Option<&'a Value>) -> Self {
         Self { value: was, same: self.same || (self.ratchets && ratcheting::is_unchanged(props, now, was)), ..self }
     }
@@ -321,7 +324,7 @@ mod tests {
 
     use super::*;
 
-    /// What is wrong with an object whose `spec` has these rules, then what it is warned of.
+    /// The errors and warnings for an object whose `spec` has these rules.
     fn check(spec: &Value, new: &Value, old: Option<&Value>) -> (Vec<String>, Vec<String>) {
         let props: Props = serde_json::from_value(json!({"type": "object", "properties": {"spec": spec}})).unwrap();
         let object = |spec: &Value| json!({"metadata": {"name": "x"}, "spec": spec});
@@ -368,7 +371,7 @@ mod tests {
         }
     }
 
-    /// What an update leaves as it was is not held against it, unless a rule compares with that.
+    /// Values that an update leaves unchanged cause no errors, unless a rule refers to the old value.
     #[test]
     fn updates_are_held_against_what_was() {
         let (few, many) = (json!({"replicas": 1, "maxReplicas": 3}), json!({"replicas": 5, "maxReplicas": 3}));
@@ -386,7 +389,7 @@ mod tests {
         assert_eq!(check(&cron_tab(optional), &many, Some(&few)).0, Vec::<String>::new());
     }
 
-    /// Keys tell which element of a list was which; values are as their schema says, whatever their names.
+    /// List elements are correlated by their keys. Values are typed by their schema, whatever their names.
     #[test]
     fn rules_see_values_by_their_schema() {
         let fields = json!({"name": {"type": "string"}, "max-age": {"type": "string", "format": "duration"}});
@@ -409,7 +412,7 @@ mod tests {
         assert_eq!(check(&set, &json!({"a": ["x", "y"]}), None).0, Vec::<String>::new());
     }
 
-    /// The request's deadline ends them in the words of cel-go's `ContextEval`.
+    /// The request's deadline interrupts rules, with the message of cel-go's `ContextEval`.
     #[test]
     fn nothing_is_checked_for_who_does_not_wait() {
         let spec = cron_tab(json!([{"rule": "self.replicas > 0"}, {"rule": "self.replicas > 1"}]));

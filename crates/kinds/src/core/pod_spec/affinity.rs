@@ -39,7 +39,7 @@ fn weight(term: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Of a selector of nodes; with `values` the values must be those of labels.
+/// Validates a node selector. With `values`, the values must be valid label values.
 pub(crate) fn node_selector(selector: &Node<'_>, values: bool, errors: &mut ErrorList) {
     if selector.required_as("nodeSelectorTerms", "must have at least one node selector term", errors) {
         for term in selector.list("nodeSelectorTerms") {
@@ -48,7 +48,7 @@ pub(crate) fn node_selector(selector: &Node<'_>, values: bool, errors: &mut Erro
     }
 }
 
-/// Of one term of a selector of nodes.
+/// Validates one term of a node selector.
 fn node_selector_term(term: &Node<'_>, values: bool, errors: &mut ErrorList) {
     for requirement in term.list("matchExpressions") {
         let given = requirement.list("values");
@@ -184,7 +184,7 @@ pub(super) fn topology_spread(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Of the tolerations of a Pod or a class of runtimes.
+/// Validates the tolerations of a Pod or RuntimeClass.
 pub(crate) fn tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
     for toleration in parent.list("tolerations") {
         let (key, operator, value, effect) =

@@ -1,4 +1,4 @@
-//! Validates annotations that mean something for a Pod's spec (upstream's `ValidatePodSpecificAnnotations`).
+//! Validates the annotations that affect a Pod's spec (upstream's `ValidatePodSpecificAnnotations`).
 
 use std::collections::HashSet;
 
@@ -12,21 +12,21 @@ use super::paths::local_path;
 use super::shared::containers;
 use crate::check::Node;
 
-/// With the name of a container, the annotation that named its AppArmor profile before there was a field for it.
+/// The prefix of the legacy annotation for a container's AppArmor profile. The container's name follows it.
 pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
-/// The same of its seccomp profile.
+/// The same for a container's seccomp profile.
 pub(crate) const SECCOMP_OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
-/// The annotation that named the seccomp profile of the whole Pod.
+/// The legacy annotation for the Pod's seccomp profile.
 pub(crate) const SECCOMP_OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const LOCALHOST: &str = "localhost/";
 
-/// Of those of a Pod.
+/// Validates a Pod's annotations.
 pub(crate) fn of_pod(pod: &Value, errors: &mut ErrorList) {
     let annotations = Node::of(pod, "metadata").get("annotations");
     validate(annotations.value, &Node::of(pod, "spec"), &annotations.path, errors);
 }
 
-/// Of those of a Pod or of a template.
+/// Validates the annotations of a Pod or template.
 pub(super) fn validate(annotations: &Value, spec: &Node<'_>, at: &Path, errors: &mut ErrorList) {
     const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
     if let Some(mirror) = annotations[MIRROR].as_str()
@@ -65,7 +65,7 @@ fn profiles(annotations: &Value, spec: &Node<'_>, at: &Path, errors: &mut ErrorL
     }
 }
 
-/// A profile that is named by an annotation and by a field is the same in both.
+/// A profile that is set by both an annotation and a field must be the same in both.
 pub(super) fn match_fields(annotations: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
     if annotations.is_null() {
         return;

@@ -9,7 +9,7 @@ use super::shared::Shared;
 use super::{env, probes, resources, security, volumes};
 use crate::check::Node;
 
-/// What an ephemeral container cannot have.
+/// The fields that an ephemeral container may not set.
 const NOT_EPHEMERAL: [&str; 8] = [
     "ports",
     "resources",
@@ -131,7 +131,7 @@ fn common(container: &Node<'_>, shared: &Shared<'_>, errors: &mut ErrorList) {
     security::of_container(container, shared.host_users, errors);
 }
 
-/// What holds for containers of Pods, but not for those of templates.
+/// Checks that apply to the containers of Pods but not of templates.
 pub(super) fn only_for_pods(container: &Node<'_>, errors: &mut ErrorList) {
     let image = container.str("image");
     if image.trim() != image {

@@ -8,7 +8,7 @@ use super::paths::no_backsteps;
 use super::shared::containers;
 use crate::check::Node;
 
-/// What an environment variable may name of its Pod.
+/// The Pod fields that an environment variable may reference.
 const FIELDS: [&str; 9] = [
     "metadata.name",
     "metadata.namespace",
@@ -20,10 +20,10 @@ const FIELDS: [&str; 9] = [
     "status.podIP",
     "status.podIPs",
 ];
-/// What a file of a volume may name of its Pod.
+/// The Pod fields that a volume file may reference.
 pub(super) const VOLUME_FIELDS: [&str; 5] =
     ["metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid"];
-/// What both may name of a container.
+/// The container resources that both may reference.
 const RESOURCES: [&str; 6] = [
     "limits.cpu",
     "limits.ephemeral-storage",
@@ -49,7 +49,7 @@ pub(super) fn validate(container: &Node<'_>, errors: &mut ErrorList) {
         for key in ["configMapRef", "secretRef"] {
             if let Some(reference) = source.given(key) {
                 sources += 1;
-                // Upstream judges it as the prefix of a name.
+                // Upstream validates it as a name prefix.
                 reference.required_name(
                     "name",
                     |name| names::is_dns1123_subdomain(&names::mask_trailing_dash(name)),
@@ -97,7 +97,7 @@ fn value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList) {
     }
 }
 
-/// A reference to a field of the Pod, of which some may be named.
+/// Validates a reference to one of the allowed Pod `fields`.
 pub(super) fn field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut ErrorList) {
     if !reference.required("apiVersion", errors) || !reference.required("fieldPath", errors) {
         return;
@@ -145,7 +145,7 @@ fn qualified(name: &str, at: &Path, errors: &mut ErrorList) {
     errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(at, name, m)));
 }
 
-/// A reference to a resource of a container.
+/// Validates a reference to a container resource.
 pub(super) fn resource_ref(reference: &Node<'_>, in_volume: bool, errors: &mut ErrorList) {
     let resource = reference.str("resource");
     let huge_pages = ["requests.hugepages-", "limits.hugepages-"].iter().any(|p| resource.starts_with(p));
@@ -174,7 +174,7 @@ pub(super) fn resource_ref(reference: &Node<'_>, in_volume: bool, errors: &mut E
 
 const BYTES: [&str; 13] = ["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
 
-/// Files that variables are read from lie in volumes of the Pod.
+/// Files that variables are read from must be in the Pod's volumes.
 pub(super) fn file_key_volumes(spec: &Node<'_>, errors: &mut ErrorList) {
     let volumes = spec.list("volumes");
     for variable in containers(spec).iter().flat_map(|c| c.list("env")) {

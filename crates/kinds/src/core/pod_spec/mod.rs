@@ -32,7 +32,7 @@ const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_CHARACTERS: usize = 2048;
 
-/// Of a Pod that is created.
+/// Validates a new Pod.
 pub(crate) fn new_pod(new: &Value) -> ErrorList {
     let mut errors = pod(new);
     let spec = Node::of(new, "spec");
@@ -49,7 +49,7 @@ pub(crate) fn new_pod(new: &Value) -> ErrorList {
     errors
 }
 
-/// Of a whole Pod, new or not.
+/// Validates a whole Pod, new or updated.
 pub(crate) fn pod(pod: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let spec = Node::of(pod, "spec");
@@ -66,7 +66,7 @@ pub(crate) fn pod(pod: &Value) -> ErrorList {
     errors
 }
 
-/// Of a template.
+/// Validates a template.
 pub(crate) fn template(template: &Node<'_>) -> ErrorList {
     let mut errors = ErrorList::new();
     let metadata = &template.value["metadata"];
@@ -85,7 +85,7 @@ pub(crate) fn template(template: &Node<'_>) -> ErrorList {
     errors
 }
 
-/// Of a spec; `pod` is the name of the Pod if it is one.
+/// Validates a spec. `pod` is the Pod's name, or `None` for a template.
 fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
     let mut errors = ErrorList::new();
     let e = &mut errors;

@@ -1,9 +1,9 @@
-//! Validates paths inside of volumes and containers.
+//! Validates paths inside volumes and containers.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-/// A relative path without steps back.
+/// The path must be relative and must not contain `..`.
 pub(super) fn local_path(path: &str, at: &Path, errors: &mut ErrorList) {
     if path.starts_with('/') {
         errors.push(field::invalid(at, path, "must be a relative path"));
@@ -11,14 +11,14 @@ pub(super) fn local_path(path: &str, at: &Path, errors: &mut ErrorList) {
     no_backsteps(path, at, errors);
 }
 
-/// A path without steps back.
+/// The path must not contain `..`.
 pub(super) fn no_backsteps(path: &str, at: &Path, errors: &mut ErrorList) {
     if path.split('/').any(|part| part == "..") {
         errors.push(field::invalid(at, path, "must not contain '..'"));
     }
 }
 
-/// A relative path that does not begin like what the kubelet keeps for itself.
+/// The path must be relative and must not start with the prefix that the kubelet reserves.
 pub(super) fn own_path(path: &str, at: &Path, errors: &mut ErrorList) {
     local_path(path, at, errors);
     if path.starts_with("..") && !path.starts_with("../") {

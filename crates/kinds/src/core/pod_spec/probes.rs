@@ -54,7 +54,7 @@ fn stop_signal(signal: &Node<'_>, os: Option<&str>, errors: &mut ErrorList) {
     }
 }
 
-/// The signals of Linux, sorted.
+/// The Linux signals, sorted.
 fn signals() -> Vec<String> {
     let plain = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR QUIT SEGV STKFLT STOP SYS TERM TRAP TSTP TTIN \
                  TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ RTMIN RTMAX";
@@ -65,7 +65,7 @@ fn signals() -> Vec<String> {
     all
 }
 
-/// Of the handlers of a probe or a hook exactly one is given.
+/// A probe or hook must have exactly one handler.
 fn handler(parent: &Node<'_>, grace: Option<i64>, errors: &mut ErrorList) {
     let mut found = false;
     for key in ["exec", "httpGet", "tcpSocket", "grpc", "sleep"] {
@@ -124,7 +124,7 @@ fn port(action: &Node<'_>, errors: &mut ErrorList) {
     errors.extend(number_or_name(&action.get("port").value.clone(), &action.path.child("port")));
 }
 
-/// A port is a number or the name of one.
+/// A port must be a number or a port name.
 fn number_or_name(port: &Value, at: &Path) -> ErrorList {
     match port.as_str() {
         Some(name) => names::is_port_name(name).into_iter().map(|m| field::invalid(at, name, m)).collect(),

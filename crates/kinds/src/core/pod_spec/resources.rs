@@ -9,9 +9,9 @@ use trireme_machinery::resources::of_pod as total;
 
 use crate::check::{NOT_NEGATIVE, Node};
 
-/// Resources that a container can ask for by a short name.
+/// The unqualified resource names that a container can request.
 const OF_CONTAINERS: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
-/// Resources that have short names at all.
+/// All standard unqualified resource names.
 const STANDARD: [&str; 20] = [
     "cpu",
     "memory",
@@ -34,7 +34,7 @@ const STANDARD: [&str; 20] = [
     "requests.storage",
     "storage",
 ];
-/// Resources that come in whole pieces.
+/// Resources whose amounts must be integers.
 const INTEGER: [&str; 8] = [
     "pods",
     "resourcequotas",
@@ -50,19 +50,19 @@ pub(crate) fn is_huge_page(resource: &str) -> bool {
     resource.starts_with("hugepages-")
 }
 
-/// Resources of Kubernetes itself: without a prefix, or with its own.
+/// Whether a resource is native: unprefixed, or with the Kubernetes prefix.
 pub(crate) fn is_native_resource(resource: &str) -> bool {
     !resource.contains('/') || resource.contains("kubernetes.io/")
 }
 
-/// Resources that devices offer, as `example.com/gpu`.
+/// Whether it is an extended resource, such as `example.com/gpu`.
 fn is_extended_resource(resource: &str) -> bool {
     !is_native_resource(resource)
         && !resource.starts_with("requests.")
         && names::is_qualified_name(&format!("requests.{resource}")).is_empty()
 }
 
-/// Whether less of a resource may be requested than its limit.
+/// Whether a resource's request may be lower than its limit.
 pub(crate) fn may_overcommit(resource: &str) -> bool {
     is_native_resource(resource) && !is_huge_page(resource)
 }
@@ -71,7 +71,7 @@ fn is_integer(resource: &str) -> bool {
     INTEGER.contains(&resource) || resource == "services.loadbalancers" || is_extended_resource(resource)
 }
 
-/// Whether a short name is a resource that Kubernetes knows.
+/// Validates a resource name. An unqualified name must be a standard resource.
 fn resource_name(resource: &str, at: &Path, errors: &mut ErrorList) -> bool {
     let wrong = names::is_qualified_name(resource);
     let fine = wrong.is_empty();
@@ -92,7 +92,7 @@ fn is_quota_huge_page(resource: &str) -> bool {
     resource.starts_with("requests.hugepages-")
 }
 
-/// Whether a container can ask for a resource.
+/// Checks that a container can request the resource.
 pub(crate) fn container_resource_name(resource: &str, at: &Path, errors: &mut ErrorList) {
     resource_name(resource, at, errors);
     if !resource.contains('/') {
@@ -104,7 +104,7 @@ pub(crate) fn container_resource_name(resource: &str, at: &Path, errors: &mut Er
     }
 }
 
-/// Whether a limit range can limit a resource of this type of thing.
+/// Checks that a limit range of this type can limit the resource.
 pub(crate) fn limit_resource_name(ty: &str, resource: &str, at: &Path, errors: &mut ErrorList) {
     if matches!(ty, "Pod" | "Container") {
         container_resource_name(resource, at, errors)
@@ -113,12 +113,12 @@ pub(crate) fn limit_resource_name(ty: &str, resource: &str, at: &Path, errors: &
     }
 }
 
-/// Whether it is a short name that a quota can bound.
+/// Whether it is an unqualified name that a quota can limit.
 pub(crate) fn is_quota_resource(resource: &str) -> bool {
     (STANDARD.contains(&resource) && resource != "storage") || is_huge_page(resource) || is_quota_huge_page(resource)
 }
 
-/// Whether a quota can bound a resource.
+/// Checks that a quota can limit the resource.
 pub(crate) fn quota_resource_name(resource: &str, at: &Path, errors: &mut ErrorList) {
     resource_name(resource, at, errors);
     if !resource.contains('/') && !is_quota_resource(resource) {
@@ -132,7 +132,7 @@ fn pod_resource_name(resource: &str, at: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// Of an amount of a resource.
+/// Validates an amount of a resource.
 pub(crate) fn quantity_value(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
     let Some(quantity) = amount.quantity() else { return };
     if quantity.is_negative() {
@@ -143,7 +143,7 @@ pub(crate) fn quantity_value(resource: &str, amount: &Node<'_>, errors: &mut Err
     }
 }
 
-/// Huge pages can't be split.
+/// Huge pages must be a multiple of the page size.
 fn whole_pages(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
     let Some(size) = resource.strip_prefix("hugepages-") else { return };
     let Some(quantity) = amount.quantity() else { return };
@@ -154,7 +154,7 @@ fn whole_pages(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// The overhead of a runtime is judged like the limits of a container.
+/// A runtime's overhead is validated like a container's limits.
 pub(crate) fn overhead(amounts: &Node<'_>, errors: &mut ErrorList) {
     of_container(&Node { value: &json!({"limits": amounts.value}), path: amounts.path.clone() }, &[], errors);
 }
@@ -254,7 +254,7 @@ fn claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
     }
 }
 
-/// What the containers ask for must fit into what the Pod asks for.
+/// The containers' resources must fit within the Pod's.
 fn consistency(spec: &Node<'_>, resources: &Node<'_>, errors: &mut ErrorList) {
     let containers = spec.list("containers");
     let parts = json!({"containers": spec.value["containers"], "initContainers": spec.value["initContainers"]});

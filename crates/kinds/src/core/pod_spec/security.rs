@@ -85,7 +85,7 @@ fn sysctls(spec: &Node<'_>, context: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// The field of a Pod with which a sysctl would change the host.
+/// The Pod's host namespace field with which this sysctl would affect the host.
 fn host_namespace(sysctl: &str) -> Option<&'static str> {
     const IPC: [&str; 10] =
         ["sem", "shm", "shmall", "shmmax", "shmmni", "shm_rmid_forced", "msg", "msgmax", "msgmnb", "msgmni"];
@@ -97,7 +97,7 @@ fn host_namespace(sysctl: &str) -> Option<&'static str> {
     }
 }
 
-/// Segments of lower-case letters, digits, `-` and `_`, parted by `.` or `/`.
+/// Segments of lower-case letters, digits, `-` and `_`, separated by `.` or `/`.
 fn is_sysctl(name: &str) -> bool {
     let edge = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let segment = |s: &str| {
@@ -184,7 +184,7 @@ fn windows_options(context: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// What is wrong with the name of a Windows user.
+/// Validates a Windows user name.
 fn user_name(name: &str) -> Option<Vec<String>> {
     const MAX_DOMAIN: usize = 256;
     const MAX_USER: usize = 104;
@@ -219,7 +219,7 @@ fn user_name(name: &str) -> Option<Vec<String>> {
     (!wrong.is_empty()).then_some(wrong)
 }
 
-/// Containers that are processes of a Windows host.
+/// Validates Windows HostProcess containers.
 pub(super) fn host_process(spec: &Node<'_>, errors: &mut ErrorList) {
     let host_process =
         |node: &Node<'_>| node.get("securityContext").get("windowsOptions").get("hostProcess").value.as_bool();
@@ -253,7 +253,7 @@ pub(super) fn host_process(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// What a Linux Pod cannot have.
+/// Rejects the fields that a Linux Pod may not set.
 pub(super) fn linux(spec: &Node<'_>, errors: &mut ErrorList) {
     let why = "windows options cannot be set for a linux pod";
     spec.get("securityContext").forbidden("windowsOptions", why, errors);
@@ -262,7 +262,7 @@ pub(super) fn linux(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// What a Windows Pod cannot have.
+/// Rejects the fields that a Windows Pod may not set.
 pub(super) fn windows(spec: &Node<'_>, errors: &mut ErrorList) {
     const OF_POD: [&str; 11] = [
         "appArmorProfile",

@@ -6,19 +6,19 @@ use serde_json::Value;
 
 use crate::check::Node;
 
-/// What containers share.
+/// The Pod-level context for validating containers.
 pub(super) struct Shared<'a> {
     /// The volumes that are valid.
     pub(super) volumes: &'a HashMap<&'a str, &'a Value>,
     /// The names of the resource claims.
     pub(super) claims: &'a [&'a str],
-    /// Seconds of grace.
+    /// The termination grace period in seconds.
     pub(super) grace: Option<i64>,
     /// The restart policy of the Pod.
     pub(super) restart_policy: &'a str,
-    /// The operating system, if it is named.
+    /// The operating system, if specified.
     pub(super) os: Option<&'a str>,
-    /// Whether the Pod has the host's users.
+    /// Whether the Pod uses the host's user namespace.
     pub(super) host_users: bool,
 }
 

@@ -14,21 +14,21 @@ use crate::strategy::{reset, reset_metadata};
 
 const ONLY_RESOURCES: &str = "only cpu and memory resources are mutable";
 
-/// Keeps of an update through `ephemeralcontainers` nothing but these.
+/// Discards everything from an `ephemeralcontainers` update except the ephemeral containers.
 pub(crate) fn prepare_ephemeral_containers(new: &mut Value, old: &Value, _: &Context<'_>) {
     let mut spec = old["spec"].clone();
     take(&mut spec, &new["spec"], "ephemeralContainers");
     only_spec(new, old, spec);
 }
 
-/// Makes the new Pod the old one with this spec.
+/// Resets the new Pod to the old one with this spec.
 fn only_spec(new: &mut Value, old: &Value, spec: Value) {
     new["spec"] = spec;
     reset(new, old, &["status"]);
     reset_metadata(new, old);
 }
 
-/// Of an update through `ephemeralcontainers`: such containers may be added, and none changed.
+/// Validates an `ephemeralcontainers` update, which may add containers but not change them.
 pub(crate) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
     if !old["metadata"]["annotations"][MIRROR].is_null() {
         return vec![field::forbidden(&Path::new(""), "static pods do not support ephemeral containers")];
@@ -56,7 +56,7 @@ pub(crate) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// Keeps of an update through `resize` what it may change: the resources of containers and of the Pod.
+/// Discards everything from a `resize` update except the resources of the containers and the Pod.
 pub(crate) fn prepare_resize(new: &mut Value, old: &Value, _: &Context<'_>) {
     let mut spec = old["spec"].clone();
     for list in ["containers", "initContainers"] {
@@ -67,7 +67,7 @@ pub(crate) fn prepare_resize(new: &mut Value, old: &Value, _: &Context<'_>) {
             }
             return;
         };
-        // Containers that came, went or moved are left for validation to refuse.
+        // Added, removed or reordered containers are left for validation to reject.
         if asked.len() != containers.len() || asked.iter().zip(&*containers).any(|(a, b)| a["name"] != b["name"]) {
             return;
         }
@@ -83,7 +83,7 @@ pub(crate) fn prepare_resize(new: &mut Value, old: &Value, _: &Context<'_>) {
     only_spec(new, old, spec);
 }
 
-/// Of an update through `resize`.
+/// Validates a `resize` update.
 pub(crate) fn resize(new: &Value, old: &Value) -> ErrorList {
     if !old["metadata"]["annotations"][MIRROR].is_null() {
         return vec![field::forbidden(&Path::new(""), "static pods cannot be resized")];
@@ -155,7 +155,7 @@ pub(crate) fn resize(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// Requests and limits may not go away.
+/// Requests and limits may not be removed.
 fn resized(is: &Node<'_>, was: &Node<'_>, what: &str, errors: &mut ErrorList) {
     for list in ["requests", "limits"] {
         if was.entries(list).iter().any(|(name, _)| is.get(list).value.get(name).is_none()) {
@@ -164,7 +164,7 @@ fn resized(is: &Node<'_>, was: &Node<'_>, what: &str, errors: &mut ErrorList) {
     }
 }
 
-/// A container but for what a resize may change.
+/// A container without the fields that a resize may change.
 fn without_compute(container: &Value) -> Value {
     let mut copy = container.clone();
     for list in ["requests", "limits"] {

@@ -23,7 +23,7 @@ const UPDATABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].imag
                          `spec.tolerations` (only additions to existing tolerations),\
                          `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// Of an update of the Pod itself.
+/// Validates an update of the Pod itself.
 pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = pod_spec::pod(new);
     annotations(new, old, &mut errors);
@@ -59,7 +59,7 @@ pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
     added_tolerations(&is, &was, &mut errors);
     deleted_gates(&is, &was, &mut errors);
 
-    // Whatever may change is set back; what is left must be as it was.
+    // Reset the mutable fields; the rest must be unchanged.
     let mut rest = is.value.as_object().cloned().unwrap_or_default();
     for list in ["containers", "initContainers"] {
         let containers = rest.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
@@ -87,7 +87,7 @@ pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// What may change of a Pod that must not be scheduled yet: where it may go, if that leaves less.
+/// A Pod with scheduling gates may change its placement constraints, but only to narrow them.
 fn gated(is: &Node<'_>, was: &Node<'_>, rest: &mut Map<String, Value>, errors: &mut ErrorList) {
     let narrowed = was
         .entries("nodeSelector")
@@ -146,7 +146,7 @@ fn added_tolerations(is: &Node<'_>, was: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Scheduling gates may only go.
+/// Scheduling gates may only be removed.
 fn deleted_gates(is: &Node<'_>, was: &Node<'_>, errors: &mut ErrorList) {
     let before = was.list("schedulingGates");
     for gate in is.list("schedulingGates") {
@@ -158,7 +158,7 @@ fn deleted_gates(is: &Node<'_>, was: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Annotations that say how the Pod came to be or is confined do not change.
+/// Annotations about the Pod's origin or confinement are immutable.
 fn annotations(new: &Value, old: &Value, errors: &mut ErrorList) {
     let at = Path::new("metadata").child("annotations");
     let (is, was) = (&new["metadata"]["annotations"], &old["metadata"]["annotations"]);
@@ -183,7 +183,7 @@ fn annotations(new: &Value, old: &Value, errors: &mut ErrorList) {
     }
 }
 
-/// Sets one field of an object as it is in another.
+/// Copies one field from another object.
 fn take(object: &mut Value, from: &Value, key: &str) {
     if let Some(map) = object.as_object_mut() {
         take_entry(map, from, key);
@@ -197,7 +197,7 @@ fn take_entry(map: &mut Map<String, Value>, from: &Value, key: &str) {
     }
 }
 
-/// Whether two values mean the same: what is empty and what is absent do.
+/// Whether two values are semantically equal. Empty and absent are the same.
 fn same(a: &Value, b: &Value) -> bool {
     let empty = |v: &Value| match v {
         Value::Null => true,

@@ -12,7 +12,7 @@ const DEVICES: &str = "allocatedResourcesStatus";
 const EXTENDED: &str = "extendedResourceClaimStatus";
 const MAX_MESSAGE: usize = 1024;
 
-/// Of a new status.
+/// Validates a new status.
 pub(super) fn validate(status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
     claims(status, spec, errors);
     if let Some(claim) = status.given(EXTENDED) {
@@ -61,7 +61,7 @@ fn claims(status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// The claim that the scheduler made for extended resources.
+/// Validates the claim that the scheduler created for extended resources.
 fn extended_claim(claim: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
     const KEYS: [&str; 3] = ["containerName", "resourceName", "requestName"];
     let (containers, mut seen) = (by_name(spec, &["initContainers", "containers"]), HashSet::new());
@@ -79,7 +79,7 @@ fn extended_claim(claim: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
                 mapping.invalid("containerName", why, errors);
             }
         }
-        // Upstream tells it as a field of the claim.
+        // Upstream reports it as a field of the claim.
         Node { value: mapping.value, path: claim.path.clone() }.named("requestName", names::is_dns1123_label, errors);
         if !seen.insert(KEYS.map(|key| mapping.str(key))) {
             errors.extend(KEYS.map(|key| field::duplicate(&mapping.path.child(key), mapping.str(key))));
@@ -100,7 +100,7 @@ fn user(reported: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Devices are reported under the name by which their container asked for them.
+/// Devices must be reported under the name by which their container requested them.
 fn requested(resource: &Node<'_>, container: &Value, extended: &Node<'_>, errors: &mut ErrorList) {
     let Some(reference) = resource.str("name").strip_prefix("claim:") else {
         if !requests(container, resource.str("name")) {

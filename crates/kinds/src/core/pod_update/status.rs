@@ -10,7 +10,7 @@ use crate::check::{IMMUTABLE, Node};
 use crate::core::pod_spec;
 use crate::ip;
 
-/// Of an update of the status.
+/// Validates a status update.
 pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     annotations(new, old, &mut errors);
@@ -58,7 +58,7 @@ pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// A container that ended and is not restarted does not run again.
+/// A terminated container that is not restarted may not run again.
 fn no_resurrection(
     is: &Node<'_>,
     was: &Node<'_>,
@@ -98,7 +98,7 @@ fn no_resurrection(
     }
 }
 
-/// Whether a container that ended with this code is started again.
+/// Whether a container that exited with this code is restarted.
 fn restarts(container: &Node<'_>, pod_policy: &str, code: i64) -> bool {
     let policy = match container.str("restartPolicy") {
         "" => pod_policy,
@@ -125,7 +125,7 @@ fn restarts(container: &Node<'_>, pod_policy: &str, code: i64) -> bool {
     }
 }
 
-/// The one address and the list of them agree.
+/// The single IP and the list must agree.
 fn addresses(status: &Node<'_>, one: &str, many: &str, both: bool, errors: &mut ErrorList) {
     let list = status.list(many);
     for address in &list {

@@ -15,7 +15,7 @@ use super::pod_spec::{APP_ARMOR, SECCOMP_OF_CONTAINER, SECCOMP_OF_POD};
 use crate::check::Node;
 use crate::ip;
 
-/// What to use instead of a label of Nodes that is on its way out.
+/// Deprecated Node labels and what to use instead.
 const OLD_NODE_LABELS: [(&str, &str); 8] = [
     ("beta.kubernetes.io/arch", "deprecated since v1.14; use \"kubernetes.io/arch\" instead"),
     ("beta.kubernetes.io/os", "deprecated since v1.14; use \"kubernetes.io/os\" instead"),
@@ -43,14 +43,14 @@ const OLD_ANNOTATIONS: [(&str, &str); 3] = [
 const USE_SECCOMP_PROFILE: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 const NULL_SELECTOR: &str = "a null labelSelector results in matching no pod";
 
-/// Of the template below `at` of a workload, `spec.template` for most.
+/// Warnings for a workload's template at the path `at`, usually `spec.template`.
 pub(crate) fn of_template(object: &Value, at: &[&str]) -> Vec<String> {
     let Some((first, rest)) = at.split_first() else { return Vec::new() };
     let template = rest.iter().fold(Node::of(object, first), |node, step| node.get(step));
     of(&template)
 }
 
-/// Of a workload's template, if the change is one that it notices; of a new one always.
+/// Warnings for a workload's template, on create or when the generation changes.
 pub(crate) fn of_workload(object: &Value, old: Option<&Value>, at: &[&str]) -> Vec<String> {
     match old {
         Some(old) if old["metadata"]["generation"] == object["metadata"]["generation"] => Vec::new(),
@@ -58,7 +58,7 @@ pub(crate) fn of_workload(object: &Value, old: Option<&Value>, at: &[&str]) -> V
     }
 }
 
-/// Of a name that Pods and their hosts are named after, when it is new.
+/// A warning, on create, about a name that is used in Pod names and hostnames.
 pub(crate) fn of_name(object: &Value, old: Option<&Value>, used: &str) -> Option<String> {
     let wrong = names::is_dns1123_label(object["metadata"]["name"].as_str().unwrap_or_default());
     (old.is_none() && !wrong.is_empty()).then(|| {
@@ -70,7 +70,7 @@ pub(crate) fn of_name(object: &Value, old: Option<&Value>, used: &str) -> Option
     })
 }
 
-/// Of a Pod, or of a template.
+/// Warnings for a Pod or template.
 pub(crate) fn of(pod: &Node<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     let spec = pod.get("spec");
@@ -107,13 +107,13 @@ pub(crate) fn of(pod: &Node<'_>) -> Vec<String> {
     warnings
 }
 
-/// Of the addresses in the status of a Pod.
+/// Warnings for the addresses in a Pod's status.
 pub(super) fn of_status(pod: &Value) -> Vec<String> {
     let addresses = ["podIPs", "hostIPs"].map(|key| Node::of(pod, "status").list(key));
     addresses.iter().flatten().filter_map(|address| ip::address_warning(&address.get("ip"))).collect()
 }
 
-/// Of the AppArmor annotations of a Pod as it was sent.
+/// Warnings for the AppArmor annotations of a Pod as it was submitted.
 pub(super) fn of_app_armor(pod: &Value) -> Vec<String> {
     if pod["metadata"]["annotations"].is_null() || pod["spec"]["os"]["name"] == "windows" {
         return Vec::new();
@@ -122,7 +122,7 @@ pub(super) fn of_app_armor(pod: &Value) -> Vec<String> {
     containers(&spec).iter().filter_map(|container| app_armor(&spec, &annotations, container)).collect()
 }
 
-/// Of an annotation that says what no field says.
+/// A warning for an annotation that no field matches.
 fn app_armor(spec: &Node<'_>, annotations: &Node<'_>, container: &Node<'_>) -> Option<String> {
     let key = format!("{APP_ARMOR}{}", container.str("name"));
     let annotated = app_armor_profile(annotations.given(&key)?.text());
@@ -135,17 +135,17 @@ fn say(warnings: &mut Vec<String>, at: &Path, why: &str) {
     warnings.push(format!("{at}: {why}"));
 }
 
-/// All containers, in the order in which upstream looks at them.
+/// All containers, in the order in which upstream visits them.
 fn containers<'a>(spec: &Node<'a>) -> Vec<Node<'a>> {
     ["initContainers", "containers", "ephemeralContainers"].iter().flat_map(|key| spec.list(key)).collect()
 }
 
-/// What is said of a label of Nodes, if it is on its way out.
+/// The warning for a Node label, if it is deprecated.
 pub(crate) fn old_label(key: &str) -> Option<&'static str> {
     OLD_NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, why)| *why)
 }
 
-/// On which Nodes the Pod may run.
+/// Warnings for the Pod's node placement.
 fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for (key, label) in spec.entries("nodeSelector") {
         if let Some(why) = old_label(key) {
@@ -170,7 +170,7 @@ fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     }
 }
 
-/// Of the expressions of a term that selects Nodes; of their `values` too, if asked.
+/// Warnings for the expressions of a node selector term, and for their `values` if requested.
 pub(crate) fn expressions(term: &Node<'_>, values: bool, warnings: &mut Vec<String>) {
     for expression in term.list("matchExpressions") {
         let key = expression.str("key");
@@ -185,7 +185,7 @@ pub(crate) fn expressions(term: &Node<'_>, values: bool, warnings: &mut Vec<Stri
     }
 }
 
-/// Terms of affinity between Pods that match none.
+/// Warns about Pod affinity terms that match no Pod.
 fn null_selectors(affinity: &Node<'_>, warnings: &mut Vec<String>) {
     let required = affinity.list("requiredDuringSchedulingIgnoredDuringExecution");
     let preferred = affinity.list("preferredDuringSchedulingIgnoredDuringExecution");
@@ -205,7 +205,7 @@ fn named_twice(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<String
     }
 }
 
-/// Memory and storage are bytes.
+/// Memory and storage should be whole bytes.
 fn whole_bytes(node: &Node<'_>, key: &str, warnings: &mut Vec<String>) {
     for resource in ["memory", "ephemeral-storage"] {
         let amount = node.get(key).get(resource);
@@ -230,7 +230,7 @@ fn of_container(
     if !security.has("seccompProfile") && annotations.has(&key) {
         say(warnings, &annotations.path.key(&key), USE_SECCOMP_PROFILE);
     }
-    // A Pod is warned of earlier, before its annotations become fields.
+    // A Pod gets these warnings earlier, before its annotations are converted to fields.
     if !pod.path.is_nil() {
         warnings.extend(app_armor(spec, annotations, container));
     }
@@ -249,7 +249,7 @@ fn of_container(
     hidden_variables(container, warnings);
 }
 
-/// Variables that are set again without use of what they were.
+/// Warns about variables that are redefined without using their previous value.
 fn hidden_variables(container: &Node<'_>, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for variable in container.list("env") {
@@ -276,7 +276,7 @@ mod tests {
         of_template(&json!({"spec": {"template": {"spec": spec}}}), &["spec", "template"])
     }
 
-    /// As kube-apiserver 1.37 says it.
+    /// The messages of kube-apiserver 1.37.
     #[test]
     fn what_matches_nothing_and_what_is_named_twice_is_told() {
         assert_eq!(

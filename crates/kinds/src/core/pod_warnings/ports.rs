@@ -47,7 +47,7 @@ fn conflict(port: &Node<'_>, other: &Node<'_>) -> Option<&'static str> {
     }
 }
 
-/// A port as Go prints its structure.
+/// A port as Go prints its struct.
 fn printed(port: &Node<'_>) -> String {
     format!(
         "{{Name:{} HostPort:{} ContainerPort:{} Protocol:{} HostIP:{}}}",

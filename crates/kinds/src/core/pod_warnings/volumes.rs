@@ -5,7 +5,7 @@ use trireme_machinery::go;
 use super::say;
 use crate::check::Node;
 
-/// Kinds of volumes on their way out.
+/// Deprecated volume types.
 const OLD: [(&str, &str); 9] = [
     ("photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
     ("gitRepo", "deprecated in v1.11, and disabled by default in v1.33+"),
@@ -18,7 +18,7 @@ const OLD: [(&str, &str); 9] = [
     ("rbd", "deprecated in v1.28, non-functional in v1.31+"),
 ];
 
-/// Warns of old kinds of volumes.
+/// Warns about deprecated volume types.
 pub(super) fn kinds(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for volume in spec.list("volumes") {
         for (key, why) in OLD.iter().filter(|(key, _)| volume.has(key)) {
@@ -29,7 +29,7 @@ pub(super) fn kinds(spec: &Node<'_>, warnings: &mut Vec<String>) {
     }
 }
 
-/// Where a file goes, and what it comes from where that is said.
+/// A file's path, and its source if known.
 #[derive(Clone)]
 struct File {
     path: String,
@@ -46,7 +46,7 @@ impl File {
         if self.source.is_empty() { path } else { format!("{path} ({})", self.source) }
     }
 
-    /// Whether one is the other, or lies in it.
+    /// Whether the paths are equal or one contains the other.
     fn overlaps(&self, other: &Self) -> bool {
         let inside = |outer: &str, inner: &str| format!("{inner}/").starts_with(&format!("{outer}/"));
         !self.path.is_empty()
@@ -55,7 +55,7 @@ impl File {
     }
 }
 
-/// Warns of files that overlap.
+/// Warns about overlapping files.
 pub(super) fn overlaps(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for volume in spec.list("volumes") {
         let name = go::quote(volume.str("name"));

@@ -30,11 +30,11 @@ enum Step {
     Filter(JsonPath, Option<(String, JsonPath)>),
     /// `"text"`, `1`, `true`
     Literal(Value),
-    /// Any other word. It parses, and fails the search that gets there.
+    /// Any other word. It parses, but fails the search that reaches it.
     Identifier,
 }
 
-/// One search. Its methods answer None where it fails as a whole, which is more than finding nothing.
+/// One search. Its methods return `None` if the whole search fails, which differs from finding nothing.
 struct Search {
     visits_left: usize,
 }
@@ -103,7 +103,7 @@ impl Search {
         Some(found)
     }
 
-    /// Finds all that holds something, the outer first.
+    /// Finds all non-empty containers, outermost first.
     fn descend<'a>(&mut self, value: &'a Value, found: &mut Vec<&'a Value>) -> Option<()> {
         self.visit(1)?;
         found.extend(children(value).next().map(|_| value));
@@ -116,7 +116,7 @@ fn children(value: &Value) -> impl Iterator<Item = &Value> {
     fields.chain(value.as_array().into_iter().flatten())
 }
 
-/// Only single scalars of one type compare; integers and floats are two.
+/// Only single scalars of the same type can be compared. Integers and floats are different types.
 fn compare(left: &[&Value], operator: &str, right: &[&Value]) -> Option<bool> {
     let order = match (left, right) {
         ([], _) | ([_], []) => return Some(false),

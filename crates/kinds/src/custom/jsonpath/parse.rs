@@ -1,4 +1,4 @@
-//! From the text of a path to its steps.
+//! Parses a path into its steps.
 
 use serde_json::Value;
 
@@ -7,16 +7,16 @@ use super::{JsonPath, Step};
 const FILTER: &str = "[?(";
 const OPERATORS: [char; 4] = ['!', '<', '>', '='];
 const QUOTES: [char; 2] = ['"', '\''];
-/// What ends a name.
+/// The characters that end a name.
 const TERMINATORS: &[char] = &[' ', '\t', '\r', '\n', '.', ',', '[', ']', '$', '@', '{', '}'];
 
 impl JsonPath {
-    /// None if the text is no path.
+    /// Returns `None` if the text is not a valid path.
     pub(in crate::custom) fn parse(mut text: &str) -> Option<Self> {
         let mut steps = Vec::new();
         loop {
             text = text.trim_start_matches([' ', '@', '$']);
-            // Behind a brace a template would go on, of which a column shows nothing.
+            // A closing brace would continue a template, which columns ignore.
             if text.is_empty() || text.starts_with('}') {
                 return Some(Self(steps));
             }
@@ -27,7 +27,7 @@ impl JsonPath {
     }
 }
 
-/// The step that a text begins with, and the rest.
+/// Parses the leading step and returns it with the remaining text.
 fn step(text: &str, follows_descent: bool) -> Option<(Step, &str)> {
     if let Some(rest) = text.strip_prefix("..") {
         return (!follows_descent).then_some((Step::Descent, rest));
@@ -64,7 +64,7 @@ fn field(text: &str) -> (Step, &str) {
     (if name == "*" { Step::Wildcard } else { Step::Field(name.replace('\\', "")) }, rest)
 }
 
-/// What stands in brackets. A name in quotes is a path itself: its dots want escaping, too.
+/// Parses the contents of brackets. A quoted name is itself a path, so its dots must be escaped too.
 fn subscript(text: &str) -> Option<JsonPath> {
     if let Some(name) = text.strip_prefix('\'') {
         return JsonPath::parse(&format!(".{}", name.strip_suffix('\'')?));
@@ -81,7 +81,7 @@ fn subscript(text: &str) -> Option<JsonPath> {
     Some(JsonPath(vec![Step::Slice { start: start.unwrap_or(0), end, stride: stride.unwrap_or(1) }]))
 }
 
-/// A filter ends at the first parenthesis outside of quotes, and so holds no other filter.
+/// A filter ends at the first unquoted parenthesis, so filters cannot nest.
 fn filter(text: &str) -> Option<(Step, &str)> {
     let mut rest = text;
     loop {
@@ -101,7 +101,7 @@ fn filter(text: &str) -> Option<(Step, &str)> {
     Some((Step::Filter(JsonPath::parse(left)?, comparison), rest.strip_prefix(")]")?))
 }
 
-/// The string that a text begins with, and the rest. Of Go's escapes it knows those that JSON has, and `\'`.
+/// Parses the leading string and returns it with the remaining text. Supports the Go escapes that JSON has, and `\'`.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let quote = text.chars().next()?;
     let (inside, rest) = until(text.strip_prefix(QUOTES)?, &[quote]);

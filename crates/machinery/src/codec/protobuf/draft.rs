@@ -4,32 +4,33 @@ use super::pieces::{Chain, Pieces};
 use super::scalar::Scalar;
 use crate::schema::{Field, Object, Presence, Schema, Shape, TypeId};
 
-/// A message that is being made.
+/// A message under construction.
 #[derive(Debug, Default)]
 pub(super) struct Draft {
     pub(super) pieces: Pieces,
-    /// A place for each field of each object that has begun and not ended, the innermost last: what was found of it.
+    /// One slot for the encoded value of each field of each open object, innermost last.
     pub(super) found: Vec<Option<Chain>>,
 }
 
 // === impl Draft ===
 
 impl Draft {
-    /// An object begins; where its fields have their places.
+    /// Opens an object, and returns the index of its first slot.
     pub(super) fn open(&mut self, object: &Object) -> usize {
         let start = self.found.len();
         self.found.resize(start + object.fields.len(), None);
         start
     }
 
-    /// It ends: its fields in the order of their numbers, with those that stand there in any case.
+    /// Closes an object, and returns its fields in numerical order, including those that are always written.
     pub(super) fn close(&mut self, schema: &Schema, object: &Object, start: usize) -> Chain {
         let all = self.fields(schema, object, object.numbered(), 0, start);
         self.found.truncate(start);
         all
     }
 
-    /// The fields of an object's message that lies `depth` messages within it. They are in the order of their numbers.
+    /// Encodes the fields of the message nested `depth` levels inside an object's message. `fields` is in numerical
+    /// order.
     fn fields(&mut self, schema: &Schema, object: &Object, fields: &[u16], depth: usize, start: usize) -> Chain {
         let field = |at: u16| &object.fields[usize::from(at)];
         let (mut all, mut rest) = (Chain::default(), fields);
@@ -57,13 +58,13 @@ impl Draft {
         }
     }
 
-    /// A single value that nobody set.
+    /// Encodes an unset singular field.
     pub(super) fn unset_field(&mut self, schema: &Schema, number: u32, ty: TypeId) -> Chain {
         let content = self.unset(schema, number, ty);
         if is_scalar(schema.shape(ty)) { content } else { self.pieces.around(number, content) }
     }
 
-    /// What the message of a type holds if nobody set anything; if it has none, the field of that number.
+    /// The contents of a type's zero message. For a type without a message, its zero value as field `number`.
     pub(super) fn unset(&mut self, schema: &Schema, number: u32, ty: TypeId) -> Chain {
         match schema.shape(ty) {
             Shape::Object(object) => {
@@ -75,7 +76,7 @@ impl Draft {
     }
 }
 
-/// Whether a field is written that nobody set: those that Go keeps by value are, those behind a pointer are not.
+/// Whether an unset field is written: Go's value fields are, and its pointer fields are not.
 fn stands(field: &Field, shape: &Shape) -> bool {
     match field.presence {
         Presence::Always | Presence::OmitEmpty | Presence::OmitZero => {
@@ -88,7 +89,7 @@ fn stands(field: &Field, shape: &Shape) -> bool {
     }
 }
 
-/// Whether a single value is a field without a message of its own.
+/// Whether the type is encoded as a plain field rather than a message.
 pub(super) fn is_scalar(shape: &Shape) -> bool {
     matches!(shape, Shape::Bool | Shape::Int32 | Shape::Int64 | Shape::Double | Shape::String | Shape::Bytes)
 }

@@ -16,7 +16,7 @@ use super::put;
 use super::scalar::Scalar;
 use crate::schema::{Object, Schema, Shape, TypeId};
 
-/// Appends the message of a value. What can't be read is as if nobody had set it.
+/// Appends a value's message. Anything unreadable is treated as unset.
 pub(super) fn write<'de>(
     draft: &mut Draft,
     schema: &Schema,
@@ -36,7 +36,7 @@ pub(super) fn write<'de>(
 struct Reader<'a> {
     schema: &'a Schema,
     draft: &'a mut Draft,
-    /// Of the fields that the value is, if its type has no message: of a scalar, and of the items of a list or a map.
+    /// The field number to use if the type has no message: for a scalar, or the items of a list or map.
     number: u32,
     ty: TypeId,
 }
@@ -44,18 +44,19 @@ struct Reader<'a> {
 // === impl Reader ===
 
 impl Reader<'_> {
-    /// What the message of its type holds, or the fields that it is. None is what nobody set: null, and what is of another type.
+    /// Encodes the contents of the type's message, or else the value's plain fields. Returns `None` for an unset value:
+    /// null, or one of the wrong type.
     fn content<'de, D: Deserializer<'de>>(self, from: D) -> Result<Option<Chain>, D::Error> {
         if !matches!(self.schema.shape(self.ty), Shape::Any | Shape::Free) {
             return from.deserialize_any(self);
         }
-        // It stays as it is written.
+        // The JSON is copied verbatim.
         let json = Box::<RawValue>::deserialize(from)?;
         let is_set = json.get() != "null";
         Ok(is_set.then(|| self.draft.pieces.piece(|out| put::bytes(out, 1, json.get().as_bytes()))))
     }
 
-    /// The field that holds its message.
+    /// Encodes the field that holds the value's message.
     fn part<'de, D: Deserializer<'de>>(self, from: D) -> Result<Option<Chain>, D::Error> {
         let Reader { schema, draft, number, ty } = self;
         let message = Reader { schema, draft: &mut *draft, number: 1, ty }.content(from)?;
@@ -85,7 +86,7 @@ impl Reader<'_> {
         Ok(draft.close(schema, object, start))
     }
 
-    /// The entries of a map, in the order of their keys.
+    /// Encodes a map's entries in key order.
     fn entries<'de, A: MapAccess<'de>>(self, of: TypeId, mut map: A) -> Result<Chain, A::Error> {
         let Reader { schema, draft, number, .. } = self;
         let mut entries = BTreeMap::new();
@@ -103,8 +104,8 @@ impl Reader<'_> {
         Ok(all)
     }
 
-    /// `JSONSchemaPropsOrBool` and its like: each of the types has a field, and `like` tells which one takes the value. What is of
-    /// another type than it should be comes here too, and finds none.
+    /// Encodes `JSONSchemaPropsOrBool` and similar types. Each alternative has a field, and `like` selects one. Values
+    /// of the wrong type also arrive here, and match none.
     fn any_of<'de, D: Deserializer<'de>>(self, like: &Value, from: D) -> Result<Option<Chain>, D::Error> {
         let Reader { schema, draft, ty, .. } = self;
         let types: &[TypeId] = if let Shape::AnyOf(types) = schema.shape(ty) { types } else { &[] };
@@ -112,7 +113,7 @@ impl Reader<'_> {
             return IgnoredAny::deserialize(from).map(|_| None);
         };
         let value = Member(Reader { schema, draft: &mut *draft, number, ty: *ty }).deserialize(from)?;
-        // Beside a schema stands that it allows something.
+        // A schema also sets the `allows` field.
         let is_told = number > 1 && types.first().is_some_and(|first| matches!(schema.shape(*first), Shape::Bool));
         Ok(value.map(|value| {
             let allows = draft.pieces.piece(|out| {
@@ -182,7 +183,7 @@ impl<'de> Visitor<'de> for Reader<'_> {
     }
 }
 
-/// The value of a field: of a list and of a map all that it holds.
+/// A field's value, including all items of a list or map.
 struct Member<'a>(Reader<'a>);
 
 impl<'de> DeserializeSeed<'de> for Member<'_> {
@@ -195,7 +196,7 @@ impl<'de> DeserializeSeed<'de> for Member<'_> {
     }
 }
 
-/// An item of a list or a value of a map: it stands there though it is null, and a list in a list has a message of its own.
+/// A list item or map value. It is written even if null, and a nested list gets its own message.
 struct Item<'a>(Reader<'a>);
 
 impl<'de> DeserializeSeed<'de> for Item<'_> {
@@ -213,7 +214,7 @@ impl<'de> DeserializeSeed<'de> for Item<'_> {
 #[derive(Deserialize)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// The name of a field: where that stands in its object, if protobuf has it.
+/// Resolves a field name to its index in the object, if the field exists in protobuf.
 struct Name<'a>(&'a Object);
 
 impl<'de> DeserializeSeed<'de> for Name<'_> {

@@ -18,5 +18,5 @@ mod write;
 pub use read::{Unknown, decode, open};
 pub use write::{Writer, body};
 
-/// What a body begins with.
+/// The prefix of a body.
 pub const MAGIC: &[u8] = b"k8s\0";

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::put;
 
-/// Pieces that follow each other.
+/// A sequence of pieces.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Chain {
     first: usize,
@@ -15,14 +15,14 @@ pub(super) struct Chain {
     length: usize,
 }
 
-/// Some of the bytes, and which piece comes behind them.
+/// A range of the buffer, and a link to the next piece.
 #[derive(Debug)]
 struct Piece {
     bytes: Range<usize>,
     next: usize,
 }
 
-/// What was written since the last message was whole.
+/// The pieces written since the last complete message.
 #[derive(Debug, Default)]
 pub(super) struct Pieces {
     bytes: Vec<u8>,
@@ -32,7 +32,7 @@ pub(super) struct Pieces {
 // === impl Pieces ===
 
 impl Pieces {
-    /// What `write` appends.
+    /// Creates a piece from the bytes that `write` appends.
     pub(super) fn piece(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Chain {
         let start = self.bytes.len();
         write(&mut self.bytes);
@@ -45,7 +45,7 @@ impl Pieces {
         Chain { first: at, last: at, length }
     }
 
-    /// One chain and then the other.
+    /// Concatenates two chains.
     pub(super) fn join(&mut self, before: Chain, behind: Chain) -> Chain {
         if before.length == 0 {
             return behind;
@@ -57,13 +57,13 @@ impl Pieces {
         Chain { first: before.first, last: behind.last, length: before.length + behind.length }
     }
 
-    /// A field that holds this message.
+    /// Wraps a message in a field.
     pub(super) fn around(&mut self, number: u32, message: Chain) -> Chain {
         let head = self.piece(|out| put::head(out, number, message.length));
         self.join(head, message)
     }
 
-    /// Appends a chain to `out`, and forgets all pieces.
+    /// Appends a chain to `out`, and clears all pieces.
     pub(super) fn pour(&mut self, chain: Chain, out: &mut Vec<u8>) {
         out.reserve(chain.length);
         let (mut at, mut left) = (chain.first, chain.length);

@@ -18,7 +18,7 @@ pub(super) fn bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// What stands before so many bytes.
+/// Appends the tag and length of a length-delimited field.
 pub(super) fn head(out: &mut Vec<u8>, number: u32, length: usize) {
     tag(out, number, BYTES);
     varint(out, length as u64);

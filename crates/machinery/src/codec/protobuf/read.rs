@@ -11,21 +11,21 @@ use crate::codec::json;
 use crate::schema::{Object, Schema, Shape, TypeId};
 use crate::{Error, time, tree};
 
-/// How deep messages may nest.
+/// The maximum nesting depth of messages.
 const MAX_DEPTH: usize = 128;
 
 /// The envelope of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unknown<'a> {
-    /// As `apps/v1`.
+    /// For example `apps/v1`.
     pub api_version: String,
-    /// As `Deployment`.
+    /// For example `Deployment`.
     pub kind: String,
     /// The object's own message.
     pub raw: &'a [u8],
 }
 
-/// Opens the envelope of a body.
+/// Decodes a body's envelope.
 pub fn open(body: &[u8]) -> Result<Unknown<'_>, Error> {
     let rest = body.strip_prefix(MAGIC).ok_or_else(|| {
         Error::Protobuf(
@@ -51,7 +51,7 @@ pub fn open(body: &[u8]) -> Result<Unknown<'_>, Error> {
     Ok(unknown)
 }
 
-/// Reads a message of a type.
+/// Decodes a message of the given type.
 pub fn decode(schema: &Schema, ty: TypeId, message: &[u8]) -> Result<Value, Error> {
     Reader { schema }.message(ty, message, 0)
 }
@@ -63,7 +63,7 @@ struct Reader<'a> {
 // === impl Reader ===
 
 impl Reader<'_> {
-    /// A value that is a message of its own.
+    /// Decodes a value that has its own message.
     fn message(&self, ty: TypeId, message: &[u8], depth: usize) -> Result<Value, Error> {
         if depth > MAX_DEPTH {
             return Err(broken("exceeded max depth"));
@@ -91,7 +91,7 @@ impl Reader<'_> {
                 },
                 _ => Ok(Value::Null),
             },
-            // A list in a place where a message has to be: one that holds its items.
+            // Where a message is required, a list is wrapped in one that holds its items.
             Shape::List { .. } => {
                 let mut list = Value::Null;
                 for field in fields(message) {
@@ -117,8 +117,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The fields of an object's message. `around` are the numbers of the messages that are fields of the same object in
-    /// JSON.
+    /// Decodes an object's message. `around` holds the numbers of the enclosing messages that are inlined into the same
+    /// JSON object.
     fn object(
         &self,
         object: &Object,
@@ -148,11 +148,11 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// One occurrence of a field: lists, maps and objects grow, everything else is replaced.
+    /// Merges one occurrence of a field. Lists, maps and objects are extended, and other values are replaced.
     fn add(&self, ty: TypeId, wire: Wire<'_>, depth: usize, into: &mut Value) -> Result<(), Error> {
         match self.schema.shape(ty) {
             Shape::List { of, .. } => match (self.schema.shape(*of), wire) {
-                // Packed, as other languages write them.
+                // Packed encoding, as other languages write it.
                 (Shape::Bool | Shape::Int32 | Shape::Int64, Wire::Bytes(mut rest)) => {
                     while !rest.is_empty() {
                         tree::push(into, self.value(*of, Wire::Varint(varint(&mut rest)?), depth)?);
@@ -200,7 +200,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Seconds and nanoseconds; nothing is no time.
+    /// Decodes seconds and nanoseconds. An empty message is an unset time.
     fn instant(&self, ty: TypeId, message: &[u8]) -> Result<Value, Error> {
         if message.is_empty() {
             return Ok(Value::Null);
@@ -215,8 +215,8 @@ impl Reader<'_> {
         Ok(Value::String(if micro { time::format_micro(at) } else { time::format(at) }))
     }
 
-    /// `JSONSchemaPropsOrBool` and its like, each read once: what is tried twice on every level takes for ever. Beside a schema
-    /// stands that it allows something.
+    /// Decodes `JSONSchemaPropsOrBool` and similar types. Each is decoded once, since trying twice at every level takes
+    /// exponential time. A schema also sets the `allows` field.
     fn any_of(&self, types: &[TypeId], message: &[u8], depth: usize) -> Result<Value, Error> {
         let mut out = Value::Null;
         for field in fields(message) {
@@ -271,7 +271,7 @@ mod tests {
         [&out, content].concat()
     }
 
-    /// As JSONSchemaProps, whose items are one or several.
+    /// Like `JSONSchemaProps`, whose items are one schema or a list.
     #[test]
     fn one_or_several_are_read_once_however_deep() {
         let mut builder = SchemaBuilder::default();

@@ -8,7 +8,7 @@ use super::put;
 use crate::schema::Shape;
 use crate::{duration, time};
 
-/// Such a value, or none.
+/// A scalar value, or none.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Scalar<'a> {
     Unset,
@@ -21,7 +21,7 @@ pub(super) enum Scalar<'a> {
 // === impl Scalar ===
 
 impl<'a> Scalar<'a> {
-    /// Appends what the message of its type holds; if its type has none, the field of that number.
+    /// Appends the contents of the type's message. For a type without a message, appends field `number`.
     pub(super) fn put(self, shape: &Shape, number: u32, out: &mut Vec<u8>) {
         match shape {
             Shape::Bool => put::integer(out, number, matches!(self, Self::Bool(true)).into()),
@@ -43,7 +43,7 @@ impl<'a> Scalar<'a> {
                 put::integer(out, 2, self.whole());
                 put::bytes(out, 3, self.text().as_bytes());
             }
-            // Their messages are empty where nobody set anything.
+            // Their messages are empty when unset.
             Shape::Any | Shape::Free | Shape::List { .. } | Shape::Map { .. } | Shape::Object(_) | Shape::AnyOf(_) => {}
         }
     }
@@ -65,7 +65,7 @@ impl<'a> Scalar<'a> {
     }
 }
 
-/// Seconds and what is told of the fraction; no time is an empty message.
+/// Appends the seconds and the result of `nanoseconds`. An unset time is an empty message.
 fn instant(out: &mut Vec<u8>, at: Option<Timestamp>, nanoseconds: impl FnOnce(Timestamp) -> i32) {
     if let Some(at) = at.filter(|at| !time::is_zero(*at)) {
         put::integer(out, 1, at.as_nanosecond().div_euclid(1_000_000_000) as i64);

@@ -11,13 +11,13 @@ pub(super) enum Wire<'a> {
     Bytes(&'a [u8]),
 }
 
-/// How contents are told apart, beside the field's number.
+/// The wire types.
 pub(super) const VARINT: u32 = 0;
 pub(super) const FIXED64: u32 = 1;
 pub(super) const BYTES: u32 = 2;
 const FIXED32: u32 = 5;
 
-/// The fields of a message, one after the other.
+/// Iterates over a message's fields.
 pub(super) fn fields(mut rest: &[u8]) -> impl Iterator<Item = Result<(u32, Wire<'_>), Error>> {
     std::iter::from_fn(move || {
         if rest.is_empty() {
@@ -68,7 +68,7 @@ fn fixed<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Error> {
     Ok(*bytes)
 }
 
-/// The number in a field of a small message; 0 if it is not there.
+/// Reads a numeric field of a small message; 0 if it is absent.
 pub(super) fn number(message: &[u8], wanted: u32) -> Result<i64, Error> {
     let mut found = 0;
     for field in fields(message) {
@@ -81,7 +81,7 @@ pub(super) fn number(message: &[u8], wanted: u32) -> Result<i64, Error> {
     Ok(found)
 }
 
-/// The bytes in a field of a small message.
+/// Reads a bytes field of a small message.
 pub(super) fn bytes(message: &[u8], wanted: u32) -> Result<Option<&[u8]>, Error> {
     let mut found = None;
     for field in fields(message) {

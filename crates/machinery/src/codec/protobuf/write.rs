@@ -6,7 +6,7 @@ use super::draft::Draft;
 use super::{MAGIC, message, put};
 use crate::schema::{Schema, TypeId};
 
-/// Writes the fields of a message one after the other. Whoever writes several begins with the first.
+/// Writes a message's fields in sequence. Callers write them in numerical order.
 #[derive(Debug, Default)]
 pub struct Writer {
     out: Vec<u8>,
@@ -21,7 +21,7 @@ pub fn body(api_version: &str, kind: &str, content: impl FnOnce(&mut Writer)) ->
         writer.bytes(2, kind.as_bytes());
     });
     writer.part(2, content);
-    // Encoding and type of the content, which are always those.
+    // The content encoding and content type, which are always empty.
     writer.bytes(3, b"");
     writer.bytes(4, b"");
     writer.finish()
@@ -30,7 +30,7 @@ pub fn body(api_version: &str, kind: &str, content: impl FnOnce(&mut Writer)) ->
 // === impl Writer ===
 
 impl Writer {
-    /// What was written.
+    /// Returns the encoded bytes.
     pub fn finish(self) -> Vec<u8> {
         self.out
     }
@@ -40,7 +40,7 @@ impl Writer {
         let start = self.out.len();
         content(self);
         let end = self.out.len();
-        // The length is known here, and belongs before the message.
+        // The length is known only now, and must precede the message.
         put::head(&mut self.out, number, end - start);
         let head = self.out.len() - end;
         self.out[start..].rotate_right(head);
@@ -51,8 +51,8 @@ impl Writer {
         put::bytes(&mut self.out, number, bytes);
     }
 
-    /// The message of a decoded value, out of its JSON (a `&mut serde_json::Deserializer`) or out of a tree (a `&Value`). What is
-    /// null is as if nobody had set it, and so is a text that is no JSON.
+    /// Writes the message of a decoded value, from JSON text (a `&mut serde_json::Deserializer`) or a tree (a
+    /// `&Value`). Null and invalid JSON are treated as unset.
     pub fn message<'de>(&mut self, schema: &Schema, ty: TypeId, from: impl Deserializer<'de>) {
         message::write(&mut self.draft, schema, ty, from, &mut self.out);
     }
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
     use crate::schema::{Field, Object, Presence, SchemaBuilder, Shape, Type};
 
-    /// The message of a value, which is the same out of a tree and out of a text.
+    /// Encodes a value, and checks that a tree and a text give the same message.
     fn encode(schema: &Schema, ty: TypeId, value: &Value) -> Vec<u8> {
         let (mut tree, mut text) = (Writer::default(), Writer::default());
         tree.message(schema, ty, value);
@@ -76,7 +76,7 @@ mod tests {
         message
     }
 
-    /// A schema in which `fields` are the fields of an object: name, number, members around it, presence and shape.
+    /// A schema with one object. Each of `fields` is a name, number, enclosing members, presence and shape.
     fn schema(fields: Vec<(&str, u32, &[u32], Presence, Shape)>) -> (Schema, TypeId) {
         let mut builder = SchemaBuilder::default();
         let object = builder.reserve("x", "x");
@@ -99,7 +99,7 @@ mod tests {
         (builder.build(), object)
     }
 
-    /// As the code that Kubernetes generates writes `ObjectMeta` and its like.
+    /// Matches how Kubernetes' generated code writes `ObjectMeta` and similar types.
     #[test]
     fn what_nobody_set_is_written_where_go_keeps_values() {
         use Presence::{Always, Null, OmitEmpty, OmitNil, OmitZero};

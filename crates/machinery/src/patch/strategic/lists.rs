@@ -11,7 +11,7 @@ use super::{DIRECTIVE, Merger, Rule, SET_ORDER, failed, go_type, no_merge_key, u
 use crate::Error;
 use crate::go::sprint;
 
-/// Where the items of a list are, the first of equal ones: by their merge key, or as a whole.
+/// The first index of each list item, by its merge key or its whole value.
 struct Positions<'v> {
     key: Option<&'v str>,
     first: HashMap<Option<&'v Value>, usize>,
@@ -33,7 +33,7 @@ impl<'v> Positions<'v> {
     }
 }
 
-/// What an item is known by.
+/// An item's identity.
 fn named<'v>(item: &'v Value, key: Option<&str>) -> Option<&'v Value> {
     match key {
         None => Some(item),
@@ -95,7 +95,7 @@ impl Merger<'_> {
     }
 }
 
-/// Takes the items out of the patch that only direct, and does what they say.
+/// Removes the directive items from the patch, and executes them.
 fn directives(mut own: Vec<Value>, patch: Vec<Value>, key: &str) -> Result<(Vec<Value>, Vec<Value>), Error> {
     let mut rest = Vec::with_capacity(patch.len());
     let mut deleted = HashSet::new();
@@ -149,7 +149,7 @@ pub(super) fn split(list: Vec<Value>, by: &[Value], key: Option<&str>) -> Result
     Ok((named, others))
 }
 
-/// Puts the two parts of a list together again: `named` in the order of `order`, `others` in that of `before`.
+/// Recombines the two parts of a list: `named` in the order of `order`, and `others` in the order of `before`.
 pub(super) fn arrange(
     mut named: Vec<Value>,
     mut others: Vec<Value>,
@@ -176,7 +176,7 @@ pub(super) fn arrange(
     }
 }
 
-/// Whether the patch's items stand in the order that the patch itself gives.
+/// Checks that the patch's items follow the order that the patch specifies.
 pub(super) fn check_order(patch: &[Value], order: &[Value], key: Option<&str>) -> Result<(), Error> {
     if patch.is_empty() || order.is_empty() {
         return Ok(());

@@ -123,7 +123,7 @@ impl<'a> Merger<'a> {
         Ok(object)
     }
 
-    /// Merges the lists that the patch gives an order for, and takes them out of the patch.
+    /// Merges the lists whose order the patch specifies, and removes them from the patch.
     fn ordered_lists(
         &self,
         object: &mut Map<String, Value>,
@@ -175,7 +175,7 @@ fn retain_keys(object: &mut Map<String, Value>, patch: &mut Map<String, Value>) 
     Ok(())
 }
 
-/// A value that is new in the object: without nulls, and without what is only there to delete.
+/// Prepares a value that is new in the object, by removing nulls and deletion directives.
 fn fresh(value: Value) -> Option<Value> {
     without_directives(without_nulls(value))
 }
@@ -215,7 +215,7 @@ fn list_of(value: Value) -> Result<Vec<Value>, Error> {
     }
 }
 
-/// The type as `%s` prints it, which knows no way for nothing.
+/// The type as `%s` prints it, which has no proper form for nil.
 fn go_type(value: &Value) -> &'static str {
     if value.is_null() { "%!s(<nil>)" } else { type_name(value) }
 }

@@ -20,7 +20,8 @@ fn field(name: &str, ty: TypeId, strategy: &str, key: &str) -> Field {
     }
 }
 
-/// A small Pod: containers with env and args, finalizers, labels, a strategy that keeps keys, volumes that are replaced.
+/// A small Pod schema: containers with env and args, finalizers, labels, a strategy with `retainKeys`, and volumes that
+/// are replaced.
 fn pod() -> (Schema, TypeId) {
     let mut build = SchemaBuilder::default();
     let plain = |go: &str, shape| Type { name: "".into(), go: go.into(), shape, defaults: Default::default() };

@@ -11,13 +11,13 @@ use crate::auth::{self, Decider, Selectors};
 use crate::contract::UserInfo;
 use crate::contract::user::{service_account_groups, service_account_name};
 
-/// Whom expressions ask.
+/// The authorizer that expressions query.
 struct Access {
     judge: Decider,
     caller: UserInfo,
 }
 
-/// `authorizer`, and `authorizer.requestResource`: the same about what the request is for.
+/// `authorizer`, and `authorizer.requestResource`, which is scoped to the request's resource.
 pub(super) fn values(judge: &Decider, attributes: &Attributes<'_>) -> [Value; 2] {
     let access = Access { judge: judge.clone(), caller: attributes.context.user.clone() };
     let access: Arc<dyn cel::Authorizer> = Arc::new(access);

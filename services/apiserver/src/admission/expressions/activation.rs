@@ -13,7 +13,7 @@ use crate::admission::request::Request;
 use crate::admission::versioned::{Seen, Shown};
 use crate::auth::{Authorizer, Decider};
 
-/// The values that expressions can name. Cheap to clone.
+/// The variables available to expressions. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(in crate::admission) struct Given {
     object: Value,
@@ -23,7 +23,7 @@ pub(in crate::admission) struct Given {
     params: Value,
     /// `authorizer` and `authorizer.requestResource`.
     access: Option<[Value; 2]>,
-    /// Whom they ask.
+    /// The authorizer behind them.
     judge: Decider,
     /// The request's deadline.
     deadline: Instant,
@@ -33,7 +33,8 @@ pub(in crate::admission) struct Given {
 // === impl Given ===
 
 impl Given {
-    /// What match conditions are given: the objects are of `kind`, and the request is about the resource that the client named.
+    /// The variables for match conditions. The objects are of `kind`, and the request refers to the resource that the
+    /// client named.
     pub(in crate::admission) fn new(
         attributes: &Attributes<'_>,
         kind: &GroupVersionKind,
@@ -55,13 +56,13 @@ impl Given {
         }
     }
 
-    /// The same with a policy's parameters.
+    /// A copy with a policy's parameters.
     pub(in crate::admission) fn with_params(&self, params: &Value) -> Self {
         Self { params: params.clone(), ..self.clone() }
     }
 
-    /// What validations and mutations are given beyond that: the namespace that the object is in, and the request as one about
-    /// the resource that the policy named.
+    /// Adds the variables for validations and mutations: the object's namespace, and the request in terms of the
+    /// resource that the policy named.
     pub(in crate::admission) fn judged(
         &self,
         attributes: &Attributes<'_>,
@@ -76,22 +77,23 @@ impl Given {
         Self { request, namespace: namespace.clone(), ..self.clone() }
     }
 
-    /// The same after the object has changed.
+    /// A copy with the mutated object.
     pub(in crate::admission) fn with_object(&self, object: &Json) -> Self {
         Self { object: from_json(object), ..self.clone() }
     }
 
-    /// The same without an authorizer: what only words a message may not ask it.
+    /// A copy without the authorizer, which message expressions may not use.
     pub(in crate::admission) fn without_access(&self) -> Self {
         Self { access: None, ..self.clone() }
     }
 
-    /// Evaluates what was given this, or anything made of it, until nobody has to be asked for it any more.
+    /// Repeats an evaluation that uses these variables, or a copy of them, until no authorization webhook call is
+    /// pending.
     pub(in crate::admission) async fn settle<T>(&self, evaluate: impl FnMut() -> T) -> T {
         self.judge.settle(self.deadline, evaluate).await
     }
 
-    /// What one expression may cost, until the request's deadline.
+    /// The cost limit for one expression, bounded by the request's deadline.
     pub(super) fn meter(&self) -> Meter {
         Meter::new(limit::CALL).interrupted_by(&self.interrupt)
     }

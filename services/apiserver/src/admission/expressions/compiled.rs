@@ -6,12 +6,12 @@ use serde_json::Value;
 use trireme_cel::{Program, Type};
 use trireme_kinds::admission::Names;
 
-/// An expression.
+/// A compiled expression.
 #[derive(Debug)]
 pub(in crate::admission) struct Compiled {
-    /// As it was written.
+    /// The source text.
     pub(in crate::admission) source: String,
-    /// Or why it is none: it was stored under other rules than ours.
+    /// The program, or the compile error if the expression was stored under different validation rules.
     pub(in crate::admission) program: Result<Program, String>,
 }
 
@@ -25,7 +25,7 @@ pub(in crate::admission) struct Variable {
 // === impl Compiled ===
 
 impl Compiled {
-    /// Reads an expression whose value has one of the `wanted` types, any if there are none.
+    /// Compiles an expression whose result must have one of the `wanted` types, or any type if that is empty.
     pub(in crate::admission) fn new(names: &Names, source: &str, wanted: &[Type]) -> Self {
         Self::typed(names, source, wanted).0
     }
@@ -40,7 +40,7 @@ impl Compiled {
 // === impl Variable ===
 
 impl Variable {
-    /// Reads `variables`, of which each can name those before it. The second part knows them all.
+    /// Compiles `variables`, each of which can refer to earlier ones. The returned `Names` includes them all.
     pub(in crate::admission) fn list(variables: &Value, mut names: Names) -> (Arc<[Self]>, Names) {
         let mut list = Vec::new();
         for variable in variables.as_array().into_iter().flatten() {

@@ -9,11 +9,11 @@ use trireme_machinery::field;
 
 use super::{Compiled, Given, Round, Variable};
 
-/// All of one webhook or policy.
+/// The match conditions of one webhook or policy.
 #[derive(Debug, Default)]
 pub(in crate::admission) struct Conditions {
     conditions: Vec<Compiled>,
-    /// Whether an error means the same as no.
+    /// Whether an error counts as no match.
     may_fail: bool,
 }
 
@@ -29,12 +29,13 @@ impl Conditions {
         Self { conditions: conditions.map(compile).collect(), may_fail }
     }
 
-    /// Whether there are any.
+    /// Whether there are no conditions.
     pub(in crate::admission) fn is_empty(&self) -> bool {
         self.conditions.is_empty()
     }
 
-    /// Whether all hold. One that does not decides, whatever others fail of. The error is what they fail of, if that matters.
+    /// Whether all conditions are true. A false condition takes precedence over errors in others. Returns those errors
+    /// unless they are ignored.
     pub(in crate::admission) fn hold(&self, given: &Given, variables: &Arc<[Variable]>) -> Result<bool, String> {
         if self.is_empty() {
             return Ok(true);

@@ -8,16 +8,16 @@ use trireme_machinery::go::quote;
 
 use super::{Compiled, Given, Variable};
 
-/// That many variables may be computed within each other. Each takes its part of the stack, so what lies deeper is computed
-/// beforehand, from the first on.
+/// The maximum nesting of variable evaluations. Each level uses stack, so deeper variables are evaluated beforehand, in
+/// declaration order.
 const NESTED: usize = 4;
 
-/// All expressions together cost more than they may: nothing more is run.
+/// The expressions exhausted their shared cost budget; no more are evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("validation failed due to running out of cost budget, no further validation rules will be run")]
 pub(in crate::admission) struct Spent;
 
-/// What expressions share: the values that they name, `variables`, and what they may cost.
+/// State shared by expressions: their inputs, `variables` and the cost budget.
 pub(in crate::admission) struct Round {
     shared: Arc<Shared>,
     budget: Meter,
@@ -27,44 +27,44 @@ pub(in crate::admission) struct Round {
 struct Shared {
     given: Given,
     variables: Arc<[Variable]>,
-    /// Those that were asked for.
+    /// The values of the variables that have been evaluated.
     values: Vec<OnceLock<Result<Value, Error>>>,
-    /// What they cost, and nobody has paid yet.
+    /// Their cost that has not been charged to the budget yet.
     owed: AtomicU64,
 }
 
-/// What one expression can name.
+/// The names visible to one expression.
 struct Scope<'a> {
     shared: &'a Arc<Shared>,
     computed: Computed,
 }
 
-/// The value of `variables`. It may end up in one of them, and so must not keep them.
+/// The value of `variables`. It may be stored in one of them, so it must not hold a strong reference to them.
 #[derive(Debug, Clone)]
 struct Computed {
     shared: Weak<Shared>,
-    /// How many of them there are yet.
+    /// How many variables are visible.
     known: usize,
-    /// Within how many others this is asked.
+    /// The nesting depth of this evaluation.
     depth: usize,
 }
 
 // === impl Round ===
 
 impl Round {
-    /// Nothing is computed yet.
+    /// Starts with no variable evaluated.
     pub(in crate::admission) fn new(given: Given, variables: &Arc<[Variable]>, budget: Meter) -> Self {
         let values = variables.iter().map(|_| OnceLock::new()).collect();
         let shared = Shared { given, variables: variables.clone(), values, owed: AtomicU64::new(0) };
         Self { shared: Arc::new(shared), budget }
     }
 
-    /// Goes on with other values, and with what is left of the budget.
+    /// Continues with new inputs and the remaining budget.
     pub(in crate::admission) fn again(self, given: Given) -> Self {
         Self::new(given, &self.shared.variables, self.budget)
     }
 
-    /// The value of an expression, or why it has none, as clients are told.
+    /// The value of an expression, or the error message for the client.
     pub(in crate::admission) fn value(&mut self, expression: &Compiled) -> Result<Result<Value, String>, Spent> {
         let program = match &expression.program {
             Ok(program) => program,
@@ -85,7 +85,7 @@ impl Shared {
         Scope { shared: self, computed: Computed { shared: Arc::downgrade(self), known, depth } }
     }
 
-    /// The value of the variable at `place`.
+    /// The value of the variable at index `place`.
     fn variable(self: &Arc<Self>, place: usize, depth: usize) -> Result<Value, Error> {
         let (Some(variable), Some(value)) = (self.variables.get(place), self.values.get(place)) else {
             return Err(Error::no_such_overload());
@@ -95,7 +95,7 @@ impl Shared {
 
     fn compute(self: &Arc<Self>, variable: &Variable, place: usize, depth: usize) -> Result<Value, Error> {
         if depth == NESTED {
-            // An error of one that nobody asks for is nobody's.
+            // An error in a variable that is never used is ignored.
             (0..place).for_each(|earlier| drop(self.variable(earlier, depth + 1)));
         }
         let failed = |how: &str, why: &dyn std::fmt::Display| {

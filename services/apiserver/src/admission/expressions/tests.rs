@@ -15,7 +15,7 @@ use crate::contract::UserInfo;
 use crate::webhooks::Clients;
 use crate::webhooks::testing::Loopback;
 
-/// The values that a write gives.
+/// The expression variables for a write.
 fn given(write: &mut Write) -> Given {
     let behind = Behind::seen(vec![
         json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "look"},
@@ -35,7 +35,7 @@ fn endpoints() -> Write {
     )
 }
 
-/// The value of an expression, with the variable `x` and at most this cost.
+/// Evaluates an expression with the variable `x` and this cost budget.
 fn run(variable: &str, expression: &str, budget: u64) -> Result<Value, String> {
     let (variables, names) = Variable::list(&json!([{"name": "x", "expression": variable}]), Names::new(false));
     let mut round = Round::new(given(&mut endpoints()), &variables, Meter::new(budget));
@@ -96,7 +96,7 @@ fn no_chain_of_variables_is_too_long() {
     assert!(matches!(value, Ok(Ok(Value::Bool(true)))), "{value:?}");
 }
 
-/// After upstream's `TestMatcher`: one that does not hold decides, errors only without one.
+/// Based on upstream's `TestMatcher`: a false condition wins, and errors count only if there is none.
 #[test]
 fn conditions_skip_or_fail() {
     let given = given(&mut endpoints());
@@ -117,7 +117,7 @@ fn conditions_skip_or_fail() {
     assert_eq!(held(&[wrong, other], false), Err(told));
 }
 
-/// The questions of upstream's `TestCondition`.
+/// The authorizer checks of upstream's `TestCondition`.
 #[test]
 fn the_authorizer_answers_for_the_caller() {
     let mut write = endpoints();
@@ -139,7 +139,7 @@ fn the_authorizer_answers_for_the_caller() {
     }
 }
 
-/// An expression can't wait, and so is evaluated again once the webhook has answered.
+/// An expression cannot block, so it is evaluated again once the webhook has responded.
 #[tokio::test]
 async fn a_webhook_is_asked_what_an_expression_asks() {
     let server = Loopback::start(|review| {
@@ -170,7 +170,7 @@ async fn a_webhook_is_asked_what_an_expression_asks() {
     assert_eq!(server.heard().len(), 2);
 }
 
-/// As upstream's `ContextEval` with a context that is over.
+/// As upstream's `ContextEval` with an expired context.
 #[test]
 fn nothing_is_evaluated_after_the_deadline() {
     let mut write = endpoints();

@@ -21,7 +21,7 @@ use crate::contract::{Objects, Stored};
 use crate::input::bodies;
 pub(crate) use rule::Rule;
 
-/// What configures admission. Nobody is asked about it, so that no mistake in it is there for ever.
+/// The resources that configure admission. They are exempt, so that a broken configuration can always be fixed.
 const CONFIGURATION: [&str; 6] = [
     "mutatingadmissionpolicies",
     "mutatingadmissionpolicybindings",
@@ -31,8 +31,8 @@ const CONFIGURATION: [&str; 6] = [
     "validatingwebhookconfigurations",
 ];
 
-/// Whether nobody but the API server's own plugins is asked about a write: of what configures admission, and of questions
-/// about who somebody is and what they may do.
+/// Whether a write is seen only by built-in plugins. This applies to admission configuration and to authentication and
+/// authorization reviews.
 #[must_use]
 pub(crate) fn is_exempt(attributes: &Attributes<'_>) -> bool {
     let kind = attributes.kind;
@@ -43,32 +43,32 @@ pub(crate) fn is_exempt(attributes: &Attributes<'_>) -> bool {
     }
 }
 
-/// What of all writes somebody is asked about.
+/// Selects the writes that a webhook or policy applies to.
 #[derive(Debug, Clone)]
 pub(crate) struct Criteria {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
-    /// Whether every resource is meant where there are no rules.
+    /// Whether an empty rule list matches every resource.
     all_without_rules: bool,
-    /// Whether a resource that is served otherwise too is meant by each of its names.
+    /// Whether equivalent resources (other groups or versions of the same resource) match too.
     equivalent: bool,
     namespaces: Selector,
     objects: Selector,
 }
 
-/// As what a write is judged.
+/// The resource and kind as which a write matched.
 #[derive(Debug, Clone)]
 pub(crate) struct Matched {
-    /// The resource that the rule names: the written one, or one that is equivalent.
+    /// The resource that the rule names: the requested one or an equivalent one.
     pub(crate) kind: Arc<Kind>,
-    /// What the object then is.
+    /// The object's kind under that resource.
     pub(crate) gvk: GroupVersionKind,
 }
 
 // === impl Matched ===
 
 impl Matched {
-    /// The kind that the object is decoded by: of a subresource its own, where it has one.
+    /// The kind used to decode the object, which is the subresource's own kind if it has one.
     #[must_use]
     pub(crate) fn body(&self, kinds: &Registry) -> Option<Arc<Kind>> {
         if self.gvk == self.kind.gvk() { Some(self.kind.clone()) } else { bodies::of(kinds, &self.gvk) }
@@ -78,12 +78,12 @@ impl Matched {
 // === impl Criteria ===
 
 impl Criteria {
-    /// Those of a webhook.
+    /// The criteria of a webhook.
     pub(crate) fn of_webhook(webhook: &Value) -> Result<Self, Error> {
         Self::read(webhook, "rules", false)
     }
 
-    /// Those of a policy or a binding (`MatchResources`).
+    /// The criteria of a policy or binding (`MatchResources`).
     pub(crate) fn of_policy(resources: &Value) -> Result<Self, Error> {
         Self::read(resources, "resourceRules", true)
     }
@@ -103,7 +103,7 @@ impl Criteria {
         })
     }
 
-    /// As what the write's resource is meant, if it is.
+    /// The resource as which the write matches, if any.
     fn resource(&self, attributes: &Attributes<'_>, kinds: &Registry) -> Option<Arc<Kind>> {
         if self.find(&self.excluded, attributes, kinds).is_some() {
             return None;
@@ -121,7 +121,7 @@ impl Criteria {
         if !self.equivalent || rules.is_empty() {
             return None;
         }
-        // Those that serve the subresource too, if it is about one.
+        // For a subresource request, consider only equivalent resources that serve the subresource.
         let subresource = attributes.subresource;
         let serves = |kind: &&Arc<Kind>| subresource.is_empty() || kind.subresource(subresource).is_some();
         let equivalents: Vec<&Arc<Kind>> = kinds.equivalents(attributes.kind).filter(serves).collect();
@@ -130,13 +130,13 @@ impl Criteria {
     }
 
     fn selects_object(&self, attributes: &Attributes<'_>) -> bool {
-        // What has no metadata has no labels, and not even that selects it.
+        // An object without metadata matches no selector, not even one for absent labels.
         let selects = |object: &Value| object["metadata"].is_object() && self.objects.matches(&meta::labels(object));
         self.objects.is_empty() || selects(attributes.object()) || attributes.old.is_some_and(selects)
     }
 }
 
-/// Says of writes whether somebody is asked about them.
+/// Matches writes against the criteria of webhooks and policies.
 #[derive(Clone)]
 pub(crate) struct Matcher {
     objects: Arc<dyn Objects>,
@@ -146,13 +146,13 @@ pub(crate) struct Matcher {
 // === impl Matcher ===
 
 impl Matcher {
-    /// Judges by the labels of these namespaces.
+    /// Evaluates namespace selectors against `namespaces`.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, namespaces: Namespaces) -> Self {
         Self { objects, namespaces }
     }
 
-    /// As what a write is meant; None if it is not.
+    /// How a write matches, or `None` if it does not.
     pub(crate) async fn find(
         &self,
         criteria: &Criteria,
@@ -166,7 +166,7 @@ impl Matcher {
         Ok(Some(Matched { kind, gvk }))
     }
 
-    /// A namespace.
+    /// Looks up a namespace.
     pub(crate) async fn namespace(&self, name: &str) -> Result<Arc<Stored>, Status> {
         self.namespaces.get(name).await
     }
@@ -178,7 +178,7 @@ impl Matcher {
         }
         let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
         if is_namespace && writes && attributes.subresource.is_empty() {
-            // As it will be, which the cache can't know.
+            // Use the Namespace's new labels, which the cache cannot have yet.
             return Ok(selector.matches(&meta::labels(attributes.object())));
         }
         Ok(selector.matches(&*self.namespace(attributes.object_namespace()).await?))

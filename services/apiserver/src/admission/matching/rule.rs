@@ -11,11 +11,11 @@ use super::super::{Attributes, Operation};
 pub(crate) struct Rule {
     groups: Vec<String>,
     versions: Vec<String>,
-    /// As `pods`, `pods/exec`, `pods/*`, `*`, `*/scale` or `*/*`.
+    /// For example `pods`, `pods/exec`, `pods/*`, `*`, `*/scale` or `*/*`.
     resources: Vec<String>,
     operations: Vec<String>,
     scope: Scope,
-    /// Only these names, if there are any.
+    /// If not empty, only these names match.
     names: Vec<String>,
 }
 
@@ -30,7 +30,7 @@ enum Scope {
 // === impl Rule ===
 
 impl Rule {
-    /// The rules in a list.
+    /// Parses a list of rules.
     pub(super) fn list(rules: &Value) -> Vec<Self> {
         rules.as_array().into_iter().flatten().map(Self::read).collect()
     }
@@ -51,7 +51,7 @@ impl Rule {
         }
     }
 
-    /// Whether it means a write, were it one of `kind`: the written kind, or one that is equivalent.
+    /// Whether the rule matches the write as one of `kind`, which is the requested kind or an equivalent one.
     pub(super) fn means(&self, attributes: &Attributes<'_>, kind: &Kind) -> bool {
         let name = attributes.object_name();
         self.has_scope(attributes)
@@ -80,7 +80,7 @@ fn any(known: &[String], asked: &str) -> bool {
     known.iter().any(|known| known == "*" || known == asked)
 }
 
-/// Whether `pods/exec` and its like name a resource and its subresource.
+/// Whether a pattern such as `pods/exec` matches a resource and subresource.
 fn names(rule: &str, resource: &str, subresource: &str) -> bool {
     let (rule_resource, rule_subresource) = rule.split_once('/').unwrap_or((rule, ""));
     (rule_resource == "*" || rule_resource == resource) && (rule_subresource == "*" || rule_subresource == subresource)

@@ -5,7 +5,7 @@ use super::super::{Reinvocation, Versions};
 use super::*;
 use crate::contract::{Context, RequestInfo, UserInfo};
 
-/// A write, as a test says it.
+/// A write under test.
 struct Write {
     group: &'static str,
     version: &'static str,
@@ -21,7 +21,7 @@ fn create(group: &'static str, version: &'static str, resource: &'static str) ->
     Write { group, version, resource, subresource: "", operation: Operation::Create, object, old: None }
 }
 
-/// The version of the resource as what a write is meant, in a namespace with the label `env=test`.
+/// The resource version as which a write matches, in a namespace labelled `env=test`.
 async fn meant(criteria: Value, mut write: Write) -> Option<String> {
     let namespace =
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a", "labels": {"env": "test"}}});
@@ -60,7 +60,7 @@ async fn a_resource_is_meant_by_each_of_its_names() {
         |policy: &str| json!({"matchPolicy": policy, "rules": [rule("autoscaling", "v2", "horizontalpodautoscalers")]});
     assert_eq!(meant(criteria("Exact"), scalers()).await, None);
     assert_eq!(meant(criteria("Equivalent"), scalers()).await.unwrap(), "autoscaling/v2");
-    // Its own name goes before another, whatever the order of the rules.
+    // An exact match takes precedence over an equivalent one, regardless of rule order.
     let both = [rule("autoscaling", "v2", "*"), rule("autoscaling", "v1", "*")];
     let criteria = json!({"matchPolicy": "Equivalent", "rules": both});
     assert_eq!(meant(criteria, scalers()).await.unwrap(), "autoscaling/v1");
@@ -94,7 +94,7 @@ async fn labels_select() {
     let pod = || create("", "v1", "pods");
     assert!(meant(selects("namespaceSelector", "env", "test"), pod()).await.is_some());
     assert!(meant(selects("namespaceSelector", "env", "live"), pod()).await.is_none());
-    // What is in no namespace is never spared; a Namespace is looked at as it will be.
+    // Cluster-scoped objects always match. A Namespace is matched by its new labels.
     assert!(meant(selects("namespaceSelector", "env", "live"), create("", "v1", "nodes")).await.is_some());
     assert!(meant(selects("namespaceSelector", "app", "web"), create("", "v1", "namespaces")).await.is_some());
     assert!(meant(selects("objectSelector", "app", "web"), pod()).await.is_some());

@@ -191,7 +191,7 @@ pub(super) fn se_linux(pod: &Pod<'_>) -> Option<Violation> {
     Violation::new("seLinuxOptions", format!("{who} set forbidden securityContext.seLinuxOptions: {}", what.join("; ")))
 }
 
-/// Whether a seccomp profile confines.
+/// Whether a seccomp profile confines the container.
 pub(super) fn confines(value: &Value) -> bool {
     matches!(value.as_str(), Some("RuntimeDefault" | "Localhost"))
 }
@@ -231,7 +231,7 @@ fn seccomp_annotations(pod: &Pod<'_>) -> Option<Violation> {
     Violation::new("seccompProfile", format!("forbidden {what} {}", bad.join(", ")))
 }
 
-/// Sysctls that stay inside a Pod, with the version that allowed them.
+/// Sysctls that are isolated to a Pod, with the version that first allowed them.
 const SYSCTLS: [(&str, u32); 14] = [
     ("kernel.shm_rmid_forced", 0),
     ("net.ipv4.ip_local_port_range", 0),

@@ -11,18 +11,18 @@ use trireme_machinery::go::quote;
 use super::standard::Policy;
 use crate::contract::Stored;
 
-/// How many Pods are looked at, and for how long.
+/// The maximum number of Pods to check, and the time limit.
 const MOST: usize = 3000;
 const LONGEST: Duration = Duration::from_secs(1);
-/// After so many it is others' turn.
+/// Yield to other tasks after this many Pods.
 const TURN: usize = 64;
 
-/// What is told of the `pods` of a namespace, which come by name, to a request that has time until `deadline`.
+/// The warnings about a namespace's `pods`, which are sorted by name, for a request that expires at `deadline`.
 pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Stored>], deadline: Instant) -> Vec<String> {
     let now = Instant::now();
     let until = now + (deadline.saturating_duration_since(now) / 2).min(LONGEST);
     let mut checked = 0_usize;
-    // By what is forbidden: the first that has it, and how many have.
+    // For each violation: the first Pod that has it, and the number of such Pods.
     let mut found: BTreeMap<String, (&str, usize)> = BTreeMap::new();
     for pod in pods.iter().take(MOST) {
         let value = pod.value();

@@ -12,7 +12,7 @@ pub(super) fn quoted<S: AsRef<str>>(items: impl IntoIterator<Item = S>) -> Strin
     items.join(", ")
 }
 
-/// One word for one, another for more.
+/// Picks the singular or plural form.
 pub(super) fn plural(count: usize, one: &'static str, more: &'static str) -> &'static str {
     if count == 1 { one } else { more }
 }
@@ -22,7 +22,7 @@ pub(super) fn containers(names: &[&str]) -> String {
     format!("{} {}", plural(names.len(), "container", "containers"), quoted(names))
 }
 
-/// `pod`, `container "a"`, or both: who set something.
+/// Names what set a field: `pod`, `container "a"`, or both.
 pub(super) fn setters(pod: bool, names: &[&str]) -> Option<String> {
     let mut parts = Vec::new();
     if pod {
@@ -34,7 +34,7 @@ pub(super) fn setters(pod: bool, names: &[&str]) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(" and "))
 }
 
-/// The names of containers of which something is true.
+/// The names of the containers that match a predicate.
 pub(super) fn named<'a>(spec: &'a Value, mut wanted: impl FnMut(&'a Value) -> bool) -> Vec<&'a str> {
     pod::containers(spec)
         .filter(|(_, container)| wanted(container))
@@ -42,7 +42,7 @@ pub(super) fn named<'a>(spec: &'a Value, mut wanted: impl FnMut(&'a Value) -> bo
         .collect()
 }
 
-/// Values of one field of the Pod's and its containers' security contexts that are not allowed: who set them, and which.
+/// The forbidden values of one field in the Pod's and containers' security contexts, and where they are set.
 pub(super) fn bad_field<'a>(
     spec: &'a Value,
     pointer: &str,
@@ -65,7 +65,7 @@ pub(super) fn bad_field<'a>(
     (pod, names, values)
 }
 
-/// A text value as it is.
+/// A string value, verbatim.
 pub(super) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }

@@ -27,7 +27,7 @@ use policies::Policies;
 use settings::Settings;
 use standard::Level;
 
-/// The plugin.
+/// The `PodSecurity` admission plugin.
 pub(crate) struct PodSecurity {
     objects: Arc<dyn Objects>,
     namespaces: Namespaces,
@@ -36,23 +36,23 @@ pub(crate) struct PodSecurity {
 }
 
 impl PodSecurity {
-    /// Judges by the labels of these namespaces, and reads their `pods` from the cache when they ask for more.
+    /// Takes policies from the labels of `namespaces`, and reads `pods` from the cache when a policy is tightened.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, namespaces: Namespaces, pods: Arc<Kind>) -> Self {
         Self { objects, namespaces, pods, settings: Settings::default() }
     }
 
-    /// What the namespace asks for. One that is not there, or can't be read, is no namespace that asks for nothing.
+    /// The namespace's policies. A missing or unreadable namespace is an error, and is not treated as unrestricted.
     async fn policies(&self, namespace: &str) -> Result<Policies, Status> {
         let stored = self.namespaces.get(namespace).await?;
         Ok(Policies::read(|key| stored.label(key), self.settings.defaults).0)
     }
 
-    /// A namespace's labels must say something that there is. Who makes it refuse more is told of the Pods that it has.
+    /// Validates a namespace's labels. Tightening enforcement returns warnings about existing Pods.
     async fn judge_namespace(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let read = |object: &Value| Policies::read(|key| meta::label(object, key), self.settings.defaults);
         let ((policies, errors), before) = (read(attributes.object()), attributes.old.map(read));
-        // What was wrong before may stay, so that the object can be changed at all.
+        // Existing errors are tolerated, so that the object can still be updated.
         if !errors.is_empty() && before.as_ref().is_none_or(|(_, known)| *known != errors) {
             return Err(Status::invalid(&attributes.kind.gvk(), meta::name(attributes.object()), errors));
         }
@@ -73,14 +73,14 @@ impl PodSecurity {
     }
 }
 
-/// The Pod that an object is, or will make: its metadata and its spec.
+/// The metadata and spec of a Pod, or of an object's Pod template.
 fn template<'a>(kind: &Kind, object: &'a Value) -> Option<(&'a Value, &'a Value)> {
     let pod = tree::get(object, pod::way(&kind.group, &kind.plural)?)?;
     Some((&pod["metadata"], pod.get("spec")?))
 }
 
-/// Whether an update brings a Pod other images or more containers. Whatever else may change, the standards do not look at, and a Pod
-/// that was there before them can be changed so.
+/// Whether an update changes a Pod's images or adds containers. The standards ignore all other mutable fields, so a Pod
+/// that predates the policy can still be updated.
 fn brings_images(new: &Value, old: &Value) -> bool {
     let differs = |list: &str| {
         let (new, old) = (items(&new[list]), items(&old[list]));
@@ -141,7 +141,7 @@ impl Plugin for PodSecurity {
                     );
                     return Err(Status::internal(failed));
                 }
-                // Nothing is refused here, so nothing slips through.
+                // This path only warns and audits, so ignoring the error bypasses no enforcement.
                 attributes.context.annotate("pod-security.kubernetes.io/error", format!("{failed}: {}", why.message));
                 return Ok(());
             }
@@ -153,14 +153,14 @@ impl Plugin for PodSecurity {
             let refused = |why: String| attributes.forbidden(format!("violates PodSecurity \"{policy}\": {why}"));
             judged = policy.check(meta, spec).map_err(refused);
         }
-        // Of what is refused, too.
+        // Rejected Pods are audited too.
         if let Err(why) = policies.audit.check(meta, spec) {
             let policy = &policies.audit;
             let text = format!("would violate PodSecurity \"{policy}\": {why}");
             attributes.context.annotate("pod-security.kubernetes.io/audit-violations", text);
         }
         judged?;
-        // Who was refused, or would be, need not be warned of the same.
+        // Do not warn about a violation that was, or would be, rejected.
         if !(is_pod && policies.warn == policies.enforce)
             && let Err(why) = policies.warn.check(meta, spec)
         {

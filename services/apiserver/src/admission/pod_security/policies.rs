@@ -5,12 +5,12 @@ use trireme_machinery::path::Path;
 
 use super::standard::{Level, Policy};
 
-/// The labels with a level, and with the version of it.
+/// The level label and its version label.
 const ENFORCE: [&str; 2] = ["pod-security.kubernetes.io/enforce", "pod-security.kubernetes.io/enforce-version"];
 const AUDIT: [&str; 2] = ["pod-security.kubernetes.io/audit", "pod-security.kubernetes.io/audit-version"];
 const WARN: [&str; 2] = ["pod-security.kubernetes.io/warn", "pod-security.kubernetes.io/warn-version"];
 
-/// By what Pods are refused, recorded, and warned of.
+/// The enforce, audit and warn policies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Policies {
     pub(super) enforce: Policy,
@@ -21,8 +21,8 @@ pub(super) struct Policies {
 // === impl Policies ===
 
 impl Policies {
-    /// Those of a namespace with these labels, and what is wrong with them. What is wrong counts as the strictest for `enforce`, as
-    /// none else.
+    /// The policies of a namespace with these labels, and any label errors. An invalid label means the strictest level
+    /// for `enforce` and no restriction otherwise.
     pub(super) fn read<'a>(label: impl Fn(&str) -> Option<&'a str>, defaults: Self) -> (Self, ErrorList) {
         let mut errors = ErrorList::new();
         let mut read = |[level, version]: [&str; 2], mut policy: Policy, otherwise: Level| {
@@ -46,7 +46,7 @@ impl Policies {
         let enforce = read(ENFORCE, defaults.enforce, Level::Restricted);
         let audit = read(AUDIT, defaults.audit, Level::Privileged);
         let mut warn = read(WARN, defaults.warn, Level::Privileged);
-        // Where Pods are refused, whoever makes what will make them is warned, unless the namespace says otherwise.
+        // Unless the namespace overrides it, `warn` follows `enforce`, so that creators of workloads are warned.
         let chosen = label(ENFORCE[0]).and_then(Level::parse);
         if label(WARN[0]).is_none() && chosen.is_some_and(|level| level > warn.level) {
             warn.level = enforce.level;
@@ -62,7 +62,7 @@ impl Policies {
 mod tests {
     use super::*;
 
-    /// The policies that labels (without what all begin with) choose, as `enforce audit warn`.
+    /// The policies selected by these labels (without their common prefix), as `enforce audit warn`.
     fn chosen(labels: &[(&str, &str)]) -> (String, Vec<String>) {
         let label = |key: &str| {
             let key = key.strip_prefix("pod-security.kubernetes.io/").unwrap();

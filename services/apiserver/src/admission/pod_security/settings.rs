@@ -13,17 +13,17 @@ use super::standard::{Level, Policy};
 use crate::admission::{Attributes, configuration};
 use crate::pod::text;
 
-/// Versions of it, which say the same.
+/// The configuration's API versions, which are equivalent.
 const VERSIONS: [&str; 3] = [
     "pod-security.admission.config.k8s.io/v1",
     "pod-security.admission.config.k8s.io/v1beta1",
     "pod-security.admission.config.k8s.io/v1alpha1",
 ];
 
-/// What the server was told.
+/// The plugin's configuration.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
-    /// The policies of namespaces that ask for none.
+    /// The policies for namespaces that specify none.
     pub(super) defaults: Policies,
     exemptions: Exemptions,
 }
@@ -57,7 +57,7 @@ struct Defaults {
 // === impl Settings ===
 
 impl Settings {
-    /// Reads the document, or says what is wrong with it.
+    /// Parses and validates the document.
     pub(super) fn read(document: Value) -> Result<Self, String> {
         let version = VERSIONS.into_iter().find(|known| document["apiVersion"] == *known).unwrap_or(VERSIONS[0]);
         let Document { defaults, exemptions } = configuration::typed(document, version, "PodSecurityConfiguration")?;
@@ -75,7 +75,7 @@ impl Settings {
         if errors.is_empty() { Ok(Self { defaults, exemptions }) } else { Err(field::aggregate(&errors)) }
     }
 
-    /// Why a Pod of this spec is not judged, as audit events have it.
+    /// Why a Pod with this spec is exempt, as recorded in audit events.
     pub(super) fn exemption(&self, attributes: &Attributes<'_>, spec: &Value) -> Option<&'static str> {
         let Exemptions { usernames, runtime_classes, .. } = &self.exemptions;
         if self.exempts_namespace(attributes.namespace) {
@@ -89,7 +89,7 @@ impl Settings {
         }
     }
 
-    /// Whether nothing in the namespace is judged.
+    /// Whether the namespace is exempt.
     pub(super) fn exempts_namespace(&self, name: &str) -> bool {
         self.exemptions.namespaces.iter().any(|known| known == name)
     }
@@ -130,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    /// In the words of upstream's `ValidatePodSecurityConfiguration`.
+    /// The messages are those of upstream's `ValidatePodSecurityConfiguration`.
     #[test]
     fn a_configuration_is_read_and_checked() {
         let read = |defaults: Value, exemptions: Value| {

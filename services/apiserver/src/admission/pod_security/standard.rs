@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{baseline, restricted};
 
-/// How much is forbidden.
+/// A Pod Security Standards level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) enum Level {
     #[default]
@@ -26,7 +26,7 @@ impl Level {
     }
 }
 
-/// A level as it was in a minor version of Kubernetes.
+/// A level as defined in a Kubernetes minor version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Policy {
     pub(super) level: Level,
@@ -34,7 +34,7 @@ pub(super) struct Policy {
     pub(super) minor: Option<u32>,
 }
 
-/// What a check found: in a word, and in detail.
+/// A failed check, with a short reason and details.
 pub(super) struct Violation {
     pub(super) reason: &'static str,
     pub(super) detail: String,
@@ -46,7 +46,7 @@ impl Violation {
     }
 }
 
-/// What a check looks at.
+/// The input of a check.
 pub(super) struct Pod<'a> {
     pub(super) meta: &'a Value,
     pub(super) spec: &'a Value,
@@ -63,7 +63,7 @@ impl Pod<'_> {
         self.spec["os"]["name"] == "windows"
     }
 
-    /// Root inside a user namespace is nobody outside.
+    /// Root inside a user namespace is unprivileged on the host.
     pub(super) fn has_own_users(&self) -> bool {
         self.spec["hostUsers"] == false
     }
@@ -72,7 +72,7 @@ impl Pod<'_> {
 type Check = fn(&Pod<'_>) -> Option<Violation>;
 
 impl Policy {
-    /// Reads `latest` or `v1.30`.
+    /// Parses `latest` or `v1.30`.
     pub(super) fn set_version(&mut self, text: &str) -> bool {
         if text == "latest" {
             self.minor = None;
@@ -87,7 +87,7 @@ impl Policy {
         }
     }
 
-    /// Everything that the policy forbids about the Pod.
+    /// All of the Pod's violations of the policy.
     fn violations(&self, meta: &Value, spec: &Value) -> Vec<Violation> {
         let pod = Pod { meta, spec, minor: self.minor.unwrap_or(u32::MAX) };
         let baseline: &[(bool, Check)] = &[
@@ -117,20 +117,20 @@ impl Policy {
             Level::Privileged => Vec::new(),
             Level::Baseline => baseline.iter().filter_map(|(_, check)| check(&pod)).collect(),
             Level::Restricted => {
-                // Some have a stricter form below.
+                // Some baseline checks are overridden by a stricter one below.
                 let kept = baseline.iter().filter(|(overridden, _)| !overridden).filter_map(|(_, check)| check(&pod));
                 kept.chain(restricted.iter().filter_map(|check| check(&pod))).collect()
             }
         }
     }
 
-    /// The same in a few words; none if there is nothing.
+    /// The short reasons for all violations; empty if there are none.
     pub(super) fn reasons(&self, meta: &Value, spec: &Value) -> String {
         let reasons: Vec<&str> = self.violations(meta, spec).iter().map(|violation| violation.reason).collect();
         reasons.join(", ")
     }
 
-    /// The same in one text, with what is wrong where.
+    /// Returns all violations, with details, as one error message.
     pub(super) fn check(&self, meta: &Value, spec: &Value) -> Result<(), String> {
         let violations = self.violations(meta, spec);
         if violations.is_empty() {

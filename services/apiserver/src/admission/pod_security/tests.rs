@@ -54,7 +54,7 @@ async fn a_namespace_that_the_cache_lacks_is_read_from_the_store() {
     assert!(refused.message.contains("failed to lookup namespace \"new\""), "{refused:?}");
 }
 
-/// A plugin where the namespace `new` asks for these levels.
+/// A plugin for which the namespace `new` has these levels.
 fn plugin(levels: &[(&str, &str)]) -> PodSecurity {
     let label = |(mode, level): &(&str, &str)| (format!("pod-security.kubernetes.io/{mode}"), json!(level));
     let labels = Value::Object(levels.iter().map(label).collect());

@@ -14,35 +14,35 @@ use crate::admission::expressions::{Conditions, Variable};
 use crate::admission::matching::Criteria;
 use crate::contract::{Derived, Objects, Stored};
 
-/// What only policies of one kind have: validations, or mutations.
+/// The part specific to a policy kind: validations or mutations.
 pub(super) trait Rules: Send + Sync + 'static {
-    /// Reads them from a policy's `spec`, whose variables are known already.
+    /// Compiles the rules from a policy's `spec`, whose variables are already in `names`.
     fn read(spec: &Value, names: Names) -> Self;
 }
 
-/// A policy, compiled.
+/// A compiled policy.
 pub(super) struct Policy<R> {
     pub(super) name: String,
-    /// Of which version of it this was made.
+    /// The revision that was compiled.
     revision: i64,
-    /// Which writes it means.
+    /// The writes that the policy matches.
     pub(super) criteria: Result<Criteria, String>,
-    /// Of what its parameters are.
+    /// The kind of its parameters.
     pub(super) param_kind: Option<GroupVersionKind>,
-    /// Whether a write goes on if it can't be judged.
+    /// Whether a write proceeds if the policy cannot be evaluated.
     pub(super) may_fail: bool,
     pub(super) conditions: Conditions,
     pub(super) variables: Arc<[Variable]>,
     pub(super) rules: R,
 }
 
-/// Puts a policy into force.
+/// A policy binding.
 pub(super) struct Binding {
     pub(super) name: String,
-    /// Which of the writes that the policy means.
+    /// Narrows the writes that the policy matches.
     pub(super) criteria: Result<Criteria, String>,
     pub(super) params: Option<ParamRef>,
-    /// `validationActions`: what becomes of a no.
+    /// `validationActions`: how a failed validation is handled.
     pub(super) actions: Vec<String>,
 }
 
@@ -67,7 +67,7 @@ impl<R: Rules> Configured<R> {
         Self { objects, policies, bindings, read: Derived::default() }
     }
 
-    /// Those of now that are bound, by their names. What has not changed is not compiled again.
+    /// The current policies that have bindings, sorted by name. Unchanged policies are not recompiled.
     pub(super) fn now(&self) -> Arc<[Bound<R>]> {
         let reader = self.objects.reader();
         self.read.now(reader, [&self.policies, &self.bindings], |before| {

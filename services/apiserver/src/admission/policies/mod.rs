@@ -29,16 +29,16 @@ use crate::conversion::Converter;
 use configured::{Binding, Bound, Configured, Policy, Rules};
 use params::Param;
 
-/// What both plugins judge with.
+/// The dependencies shared by both policy plugins.
 #[derive(Clone)]
 pub(crate) struct PolicyEvaluator {
     /// Reads policies and parameters.
     pub(crate) objects: Arc<dyn Objects>,
-    /// Which writes a policy means.
+    /// Matches writes against policies.
     pub(crate) matcher: Matcher,
-    /// Between versions.
+    /// Converts objects between versions.
     pub(crate) converter: Converter,
-    /// Whom expressions ask.
+    /// The authorizer that expressions query.
     pub(crate) authorizer: Authorizer,
 }
 
@@ -48,27 +48,27 @@ struct Policies<R> {
     configured: Configured<R>,
 }
 
-/// A policy that is asked about a write.
+/// A policy that applies to a write.
 struct Invocation<'a, R> {
     policy: &'a Policy<R>,
     binding: &'a Binding,
-    /// As what the write is judged.
+    /// How the write matched.
     matched: Matched,
     param: Param,
 }
 
-/// A policy's no.
+/// A denial by a policy.
 #[derive(Debug)]
 struct Denial {
     policy: String,
-    /// None if the policy itself is wrong.
+    /// `None` if the policy itself is misconfigured.
     binding: Option<String>,
     message: String,
     reason: Reason,
 }
 
-/// Whether no policy is asked about a write: of policies themselves, so that no mistake in one is there for ever, and of
-/// questions about who somebody is and what they may do.
+/// Whether a write is exempt from policies. Policies themselves are, so that a broken one can always be fixed, and so
+/// are authentication and authorization reviews.
 fn is_exempt(attributes: &Attributes<'_>) -> bool {
     matching::is_exempt(attributes) && !attributes.kind.plural.ends_with("webhookconfigurations")
 }
@@ -81,12 +81,12 @@ impl<R: Rules> Policies<R> {
         Self { judging, configured }
     }
 
-    /// The policies that may be asked about a write.
+    /// The policies that may apply to a write.
     fn about(&self, attributes: &Attributes<'_>) -> Arc<[Bound<R>]> {
         if is_exempt(attributes) { Arc::default() } else { self.configured.now() }
     }
 
-    /// Those that are asked, and the noes of those that can't be.
+    /// The policies to evaluate, and the denials from those that cannot be evaluated.
     async fn select<'a>(
         &self,
         bound: &'a [Bound<R>],
@@ -129,7 +129,7 @@ impl<R: Rules> Policies<R> {
         selected
     }
 
-    /// As what a write is meant, if it is.
+    /// How a write matches, if it does.
     async fn find(
         &self,
         criteria: &Result<Criteria, String>,
@@ -139,7 +139,7 @@ impl<R: Rules> Policies<R> {
         self.judging.matcher.find(criteria, attributes).await.map_err(|status| status.message)
     }
 
-    /// What a binding asks its policy about a write with: nothing if it does not mean the write.
+    /// The parameters with which a binding evaluates its policy; empty if the binding does not match the write.
     async fn params(
         &self,
         binding: &Binding,
@@ -155,13 +155,13 @@ impl<R: Rules> Policies<R> {
         }
     }
 
-    /// What match conditions are given of a write.
+    /// The match condition variables for a write.
     async fn given(&self, attributes: &Attributes<'_>, matched: &Matched) -> Result<Given, Status> {
         let seen = Seen::new(&self.judging.converter, matched, attributes).await?;
         Ok(Given::new(attributes, &matched.gvk, &seen, &self.judging.authorizer))
     }
 
-    /// `namespaceObject`: null for what is in no namespace, and for namespaces.
+    /// `namespaceObject`, which is null for cluster-scoped objects, including namespaces.
     async fn namespace(&self, attributes: &Attributes<'_>) -> Result<Value, Status> {
         if attributes.namespace.is_empty() || attributes.is_namespaces() {
             return Ok(Value::Null);
@@ -177,7 +177,7 @@ impl<R: Rules> Policies<R> {
 // === impl Policy ===
 
 impl<R> Policy<R> {
-    /// The no of a policy that can't be asked.
+    /// The denial for a policy that cannot be evaluated.
     fn unfit(&self, binding: Option<&Binding>, why: &str) -> Denial {
         let what = if binding.is_some() { "binding" } else { "policy" };
         Denial {
@@ -192,7 +192,7 @@ impl<R> Policy<R> {
 // === impl Invocation ===
 
 impl<R> Invocation<'_, R> {
-    /// The no of a policy that was asked.
+    /// The denial from a policy that was evaluated.
     fn denial(&self, message: String, reason: Reason) -> Denial {
         let (policy, binding) = (self.policy.name.clone(), Some(self.binding.name.clone()));
         Denial { policy, binding, message, reason }

@@ -14,7 +14,7 @@ use super::{Denial, Invocation, Policies, PolicyEvaluator};
 use crate::admission::versioned::{Seen, Shown};
 use crate::admission::{Attributes, Operation, Plugin};
 
-/// The plugin.
+/// The `MutatingAdmissionPolicy` admission plugin.
 pub(crate) struct MutatingAdmissionPolicy {
     policies: Policies<Mutations>,
 }
@@ -22,13 +22,13 @@ pub(crate) struct MutatingAdmissionPolicy {
 // === impl MutatingAdmissionPolicy ===
 
 impl MutatingAdmissionPolicy {
-    /// Asks these kinds of policies and bindings.
+    /// Evaluates the policies and bindings of these kinds.
     #[must_use]
     pub(crate) fn new(judging: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
         Self { policies: Policies::new(judging, policies, bindings) }
     }
 
-    /// Lets one policy change the object. Its noes are added to `denials`.
+    /// Applies one policy's mutations. Its denials are added to `denials`.
     async fn apply(
         &self,
         asked: &Invocation<'_, Mutations>,
@@ -122,7 +122,7 @@ impl Plugin for MutatingAdmissionPolicy {
             for asked in &selected {
                 self.apply(asked, attributes, &namespace, &mut denials).await?;
             }
-            // Upstream takes a policy's own change for a reason to ask it again, too.
+            // Upstream also reinvokes a policy after its own change.
             if attributes.reinvocation.wanted {
                 attributes.reinvocation.policies.changed();
             }
@@ -135,7 +135,7 @@ impl Plugin for MutatingAdmissionPolicy {
     }
 }
 
-/// The refusal: in the words of the first no, with all of them as causes.
+/// The error, with the first denial as its message and all denials as causes.
 fn refused(attributes: &Attributes<'_>, first: &Denial, denials: &[Denial]) -> Status {
     let mut status = attributes.forbidden("");
     status.message = told(first);

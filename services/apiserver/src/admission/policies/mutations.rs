@@ -15,34 +15,34 @@ use super::configured::{Policy, Rules};
 use crate::admission::expressions::{Compiled, Given, Round};
 use crate::input::decode;
 
-/// The `mutations` of a policy, which are done one after the other.
+/// A policy's `mutations`, which are applied in order.
 pub(super) struct Mutations {
     pub(super) list: Vec<Mutation>,
-    /// Whether they are done again if others change the object after them.
+    /// Whether they are reapplied if a later plugin changes the object.
     pub(super) is_reinvoked: bool,
 }
 
-/// One change.
+/// One mutation.
 pub(super) struct Mutation {
     form: Form,
     expression: Compiled,
 }
 
-/// What an expression makes.
+/// The type of an expression's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// The fields that the object is to have: `Object{…}`.
+    /// An apply configuration: `Object{…}`.
     Configuration,
-    /// Operations: `[JSONPatch{…}]`.
+    /// A JSON patch: `[JSONPatch{…}]`.
     Patch,
 }
 
-/// Why an object is not changed.
+/// Why a mutation failed.
 #[derive(Debug)]
 pub(super) enum Failed {
-    /// That refuses the write, unless the policy may fail.
+    /// Rejects the write unless the policy's failure policy is Ignore.
     Denied(String),
-    /// That is the answer.
+    /// Returned to the client as it is.
     Refused(Status),
 }
 
@@ -78,7 +78,7 @@ impl Mutation {
         Self { form, expression: Compiled::new(names, source, &[wanted]) }
     }
 
-    /// What `object`, which is of this kind, becomes: decoded and defaulted like a client's own words.
+    /// Mutates `object`, which is of this kind. The result is decoded and defaulted like a request body.
     pub(super) fn apply(
         &self,
         policy: &Policy<Mutations>,
@@ -100,7 +100,7 @@ impl Mutation {
     }
 }
 
-/// The object with the fields of `Object{…}`.
+/// Merges the fields of `Object{…}` into the object.
 fn configured(kind: &Kind, object: &Json, made: &Value) -> Result<Json, Failed> {
     check_names(made, "Object")?;
     let mut config = to_json(made).map_err(|error| error.to_string())?;
@@ -111,7 +111,7 @@ fn configured(kind: &Kind, object: &Json, made: &Value) -> Result<Json, Failed> 
     decoded.map(|(object, _)| object).map_err(|status| Failed::Denied(status.message))
 }
 
-/// The object after the operations of `[JSONPatch{…}]`. One that tests in vain leaves the object as it was.
+/// Applies `[JSONPatch{…}]` to the object. A failed `test` operation leaves the object unchanged.
 fn patched(kind: &Kind, object: &Json, made: &Value) -> Result<Json, Failed> {
     let operations = made.as_list().map_err(|error| error.to_string())?;
     let operations = operations.iter().map(operation).collect::<Result<Vec<Json>, String>>()?;
@@ -150,7 +150,7 @@ fn operation(made: &Value) -> Result<Json, String> {
     Ok(operation.into())
 }
 
-/// An object that an expression makes is called by the path of the field that it is for.
+/// Checks that each object in an expression's result has the type name of its field's path.
 fn check_names(made: &Value, path: &str) -> Result<(), String> {
     let mut wrong = Vec::new();
     find_misnamed(made, path, &mut wrong);

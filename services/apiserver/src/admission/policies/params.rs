@@ -13,23 +13,23 @@ use super::PolicyEvaluator;
 use crate::contract::Stored;
 use crate::conversion::{self, is_by_webhook};
 
-/// `paramRef`: which objects.
+/// A binding's `paramRef`.
 #[derive(Debug)]
 pub(super) struct ParamRef {
-    /// The name of the only one; empty if they are selected.
+    /// The parameter's name; empty if a selector is used.
     name: String,
-    /// Where they are; empty: where the written object is.
+    /// The parameters' namespace; empty means that of the written object.
     namespace: String,
     selector: Result<Selector, String>,
-    /// Whether it is a mistake that there are none; else nothing is judged then.
+    /// Whether missing parameters are an error. Otherwise the policy is skipped.
     must_exist: bool,
 }
 
-/// One of them; null if a policy is asked without.
+/// One parameter object; null if the policy is evaluated without parameters.
 #[derive(Debug)]
 pub(super) struct Param {
     pub(super) value: Value,
-    /// What it alone is called, among those of a binding.
+    /// Unique among a binding's parameters.
     pub(super) id: String,
 }
 
@@ -92,7 +92,7 @@ impl ParamRef {
         Ok(params)
     }
 
-    /// The only one.
+    /// Gets the named parameter.
     async fn get(
         &self,
         judging: &PolicyEvaluator,
@@ -108,7 +108,7 @@ impl ParamRef {
     }
 }
 
-/// A stored object in the version that the policy names.
+/// Converts a stored object to the version that the policy names.
 async fn in_version(judging: &PolicyEvaluator, kind: &Kind, stored: &Stored) -> Result<Json, Status> {
     let object = stored.value();
     if meta::api_version(&object) == kind.api_version() {

@@ -11,24 +11,24 @@ use super::{Denial, Invocation};
 use crate::admission::Attributes;
 use crate::contract::Context;
 
-/// The audit annotation that tells of failures.
+/// The audit annotation that records failures.
 const FAILURES: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// No more of them are told.
+/// The maximum number of failures recorded.
 const MAX_FAILURES: usize = 50;
-/// An audit annotation's value is no longer than that, in bytes.
+/// The maximum length of an audit annotation's value, in bytes.
 const MAX_VALUE: usize = 10 << 10;
 
-/// What policies said so far.
+/// The policy results so far.
 #[derive(Default)]
 pub(super) struct Report {
-    /// The first no is the one that the client hears.
+    /// The first denial, which is returned to the client.
     refusal: Option<Denial>,
     failures: Vec<Failure>,
-    /// The different values of each audit annotation.
+    /// The distinct values of each audit annotation.
     annotations: BTreeMap<String, Vec<String>>,
 }
 
-/// A failure as audit events have it.
+/// A failure as recorded in audit events.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Failure {
@@ -42,12 +42,12 @@ struct Failure {
 // === impl Report ===
 
 impl Report {
-    /// Takes a no.
+    /// Records a denial.
     pub(super) fn deny(&mut self, denial: Denial) {
         self.refusal.get_or_insert(denial);
     }
 
-    /// Takes what a policy says. Its binding decides what becomes of a no.
+    /// Records a policy's result. Its binding decides how failures are handled.
     pub(super) fn add(&mut self, context: &Context, asked: &Invocation<'_, Validations>, judgement: Evaluation) {
         let (policy, binding) = (&asked.policy.name, &asked.binding.name);
         for failure in judgement.failures {
@@ -81,7 +81,7 @@ impl Report {
         }
     }
 
-    /// Tells the audit event, and refuses the write if a policy does.
+    /// Writes the audit annotations, and rejects the write if a policy denied it.
     pub(super) fn end(mut self, attributes: &Attributes<'_>) -> Result<(), Status> {
         for (key, values) in &self.annotations {
             attributes.context.annotate(key, values.join(", "));

@@ -13,7 +13,7 @@ use super::{Policies, PolicyEvaluator};
 use crate::admission::expressions::Given;
 use crate::admission::{Attributes, Operation, Plugin};
 
-/// The plugin.
+/// The `ValidatingAdmissionPolicy` admission plugin.
 pub(crate) struct ValidatingAdmissionPolicy {
     policies: Policies<Validations>,
 }
@@ -21,7 +21,7 @@ pub(crate) struct ValidatingAdmissionPolicy {
 // === impl ValidatingAdmissionPolicy ===
 
 impl ValidatingAdmissionPolicy {
-    /// Asks these kinds of policies and bindings.
+    /// Evaluates the policies and bindings of these kinds.
     #[must_use]
     pub(crate) fn new(judging: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
         Self { policies: Policies::new(judging, policies, bindings) }
@@ -49,7 +49,7 @@ impl Plugin for ValidatingAdmissionPolicy {
         }
         let namespace = self.policies.namespace(attributes).await?;
         let mut report = Report::default();
-        // What match conditions are given, by the kind as which the object is judged.
+        // The match condition variables, cached by the kind as which the object matched.
         let mut known: Vec<(GroupVersionKind, Given)> = Vec::new();
         for selected in selected {
             let asked = match selected {

@@ -8,7 +8,7 @@ use trireme_machinery::status::Reason;
 use super::configured::{Policy, Rules};
 use crate::admission::expressions::{Compiled, Given, Round, Spent};
 
-/// A message that an expression makes is no longer than that, in bytes.
+/// The maximum length of a message expression's result, in bytes.
 const MAX_MESSAGE: usize = 5 << 10;
 
 /// The `validations` and `auditAnnotations` of a policy.
@@ -30,20 +30,20 @@ struct Annotation {
     value: Compiled,
 }
 
-/// What a policy says.
+/// The result of evaluating a policy.
 #[derive(Debug, Default)]
 pub(super) struct Evaluation {
     pub(super) failures: Vec<Failure>,
     /// Audit annotations: keys and values.
     pub(super) annotations: Vec<(String, String)>,
-    /// Why annotations have no value, which refuses the write whatever the binding does with a no.
+    /// Errors from audit annotations. They reject the write regardless of the binding's actions.
     pub(super) broken: Vec<String>,
 }
 
-/// A validation that is not met, or can't be judged.
+/// A validation that failed or could not be evaluated.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Failure {
-    /// Which validation it is.
+    /// The validation's index.
     pub(super) index: usize,
     pub(super) message: String,
     pub(super) reason: Reason,
@@ -67,7 +67,7 @@ impl Rules for Validations {
 // === impl Policy ===
 
 impl Policy<Validations> {
-    /// Judges a write. `asked` is what the match conditions are given, `given` what the rest is.
+    /// Evaluates the policy. `asked` holds the variables for match conditions, and `given` those for the rest.
     pub(super) fn judge(&self, asked: &Given, given: &Given) -> Evaluation {
         match self.conditions.hold(asked, &self.variables) {
             Ok(true) => {}
@@ -85,7 +85,7 @@ impl Policy<Validations> {
         }
     }
 
-    /// The judgement where there can be none.
+    /// The result when the policy cannot be evaluated.
     fn failed(&self, why: String) -> Evaluation {
         let failure = (!self.may_fail).then_some(Failure { index: 0, message: why, reason: Reason::Invalid });
         Evaluation { failures: failure.into_iter().collect(), ..Evaluation::default() }
@@ -153,7 +153,7 @@ impl Validation {
         }
     }
 
-    /// Why the write is refused: as an expression words it, if it makes a good message, else as the policy does.
+    /// The denial message: the message expression's result if it is valid, otherwise the policy's static message.
     fn say(&self, round: &mut Round) -> Result<String, Spent> {
         if let Some(worded) = &self.worded
             && let Ok(Value::String(text)) = round.value(worded)?

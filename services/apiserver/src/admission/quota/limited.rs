@@ -15,14 +15,14 @@ use crate::admission::Attributes;
 use crate::admission::configuration::typed;
 use crate::admission::errors::unclassified;
 
-/// Versions of the configuration, and what it is called in each.
+/// The configuration's API versions, with its kind in each.
 const KINDS: [(&str, &str); 3] = [
     ("apiserver.config.k8s.io/v1", "ResourceQuotaConfiguration"),
     ("resourcequota.admission.k8s.io/v1beta1", "Configuration"),
     ("resourcequota.admission.k8s.io/v1alpha1", "Configuration"),
 ];
 
-/// All that is limited so.
+/// The resources that may only be used with a covering quota.
 #[derive(Debug, Default)]
 pub(super) struct Limited(Vec<Resource>);
 
@@ -37,9 +37,9 @@ struct Configuration {
 struct Resource {
     api_group: String,
     resource: String,
-    /// What the names of its limits hold.
+    /// Substrings of the quota resource names that are limited.
     match_contains: Option<Vec<String>>,
-    /// As a quota has them in `scopeSelector.matchExpressions`.
+    /// In the format of a quota's `scopeSelector.matchExpressions`.
     match_scopes: Option<Vec<Value>>,
 }
 
@@ -58,13 +58,13 @@ impl Limited {
         if errors.is_empty() { Ok(Self(resources)) } else { Err(field::aggregate(&errors)) }
     }
 
-    /// Whether there is nothing.
+    /// Whether no resource is limited.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Refuses a write whose object uses what none of the namespace's `quotas` covers. `cost` is what it uses in all, `covered` are the
-    /// limits of those quotas that count it.
+    /// Rejects a write whose object uses a limited resource that none of the namespace's `quotas` covers. `cost` is its
+    /// total usage, and `covered` holds the limits of the quotas that match it.
     pub(super) fn check(
         &self,
         attributes: &Attributes<'_>,
@@ -85,7 +85,7 @@ impl Limited {
         let object = attributes.object();
         let known: BTreeSet<String> =
             quotas.iter().flat_map(|quota| evaluator.scopes(&quota["spec"], object)).map(|(name, _)| name).collect();
-        // As upstream has it, scopes count whatever resource they are configured for.
+        // As upstream, scopes apply regardless of the resource for which they are configured.
         let scopes = self.0.iter().flat_map(|limited| {
             let selector = json!({"scopeSelector": {"matchExpressions": limited.match_scopes}});
             evaluator.scopes(&selector, object)

@@ -16,16 +16,16 @@ use super::review::{self, ReviewResponse, Verdict, Version};
 use crate::webhooks::Clients;
 use crate::webhooks::client::TIMEOUT;
 
-/// Why a write does not go on.
+/// Why a webhook call did not allow the write.
 #[derive(Debug)]
 pub(super) enum Refusal {
-    /// The webhook gave no answer that is one. Its `failurePolicy` says what that means.
+    /// The webhook returned no valid response. Its `failurePolicy` decides the outcome.
     Unanswered(String),
-    /// It said no, or must not be asked.
+    /// The webhook denied the request, or must not be called.
     Refused(Status),
 }
 
-/// The question.
+/// A call to a webhook.
 pub(super) struct Call<'a> {
     pub(super) webhook: &'a Webhook,
     pub(super) attributes: &'a Attributes<'a>,
@@ -38,7 +38,7 @@ pub(super) struct Call<'a> {
 // === impl Call ===
 
 impl Call<'_> {
-    /// Asks, and hands on what the webhook says beside yes and no. A verdict that is left allows the write.
+    /// Calls the webhook and records its warnings and audit annotations. A returned verdict allows the write.
     pub(super) async fn ask(&self, clients: &Clients) -> Result<Verdict, Refusal> {
         let Self { webhook, attributes, .. } = self;
         if attributes.dry_run {
@@ -70,7 +70,7 @@ impl Call<'_> {
     }
 }
 
-/// Who does more than answer can't be asked what would happen.
+/// A webhook with side effects cannot be called for a dry run.
 fn check_dry_run(name: &str, side_effects: Option<&str>) -> Result<(), Refusal> {
     match side_effects {
         Some("None" | "NoneOnDryRun") => Ok(()),
@@ -82,7 +82,7 @@ fn check_dry_run(name: &str, side_effects: Option<&str>) -> Result<(), Refusal> 
     }
 }
 
-/// The webhook's own refusal, with its name before it.
+/// The webhook's own error, prefixed with its name.
 fn denied(name: &str, status: Option<Status>) -> Status {
     let mut status = status.unwrap_or_else(|| Status::failure(400, Reason::Unknown, ""));
     let by = format!("admission webhook {} denied the request", quote(name));
@@ -101,12 +101,12 @@ fn denied(name: &str, status: Option<Status>) -> Status {
     status
 }
 
-/// The refusal of a write for want of an answer.
+/// The error for a failed webhook call.
 pub(super) fn unanswered(webhook: &Webhook, why: &str) -> Status {
     Status::internal(format!("failed calling webhook {}: {why}", quote(&webhook.name)))
 }
 
-/// The refusal where the time of the whole request is over.
+/// The error when the whole request's deadline has passed.
 pub(super) fn too_late() -> Status {
     Status::timeout("request did not complete within requested timeout", 0)
 }

@@ -11,8 +11,8 @@ use super::super::versioned::Seen;
 use super::configured::Webhook;
 use crate::auth::Authorizer;
 
-/// Whether all `matchConditions` of a webhook hold: else it is not asked. Who can't tell refuses the write, unless the webhook may
-/// fail.
+/// Whether all of a webhook's `matchConditions` are true; otherwise it is skipped. An evaluation error rejects the
+/// write unless the webhook fails open.
 pub(super) async fn hold(
     webhook: &Webhook,
     attributes: &Attributes<'_>,

@@ -17,25 +17,25 @@ use crate::webhooks::Target;
 /// A webhook.
 #[derive(Debug)]
 pub(super) struct Webhook {
-    /// Its name, which others may have too.
+    /// Its name, which need not be unique.
     pub(super) name: String,
     /// The name of its configuration.
     pub(super) configuration: String,
-    /// What it alone is called.
+    /// Its unique ID.
     pub(super) id: String,
-    /// What it is asked about.
+    /// The writes that it matches.
     pub(super) criteria: Result<Criteria, String>,
-    /// Where it is.
+    /// Its address.
     pub(super) target: Result<Target, String>,
-    /// The versions of AdmissionReview that it understands, the best first.
+    /// The AdmissionReview versions that it supports, in order of preference.
     pub(super) review_versions: Vec<String>,
-    /// Whether it does anything beside answering, as it says itself.
+    /// Its declared `sideEffects`.
     pub(super) side_effects: Option<String>,
-    /// Whether writes go on without its answer.
+    /// Whether writes proceed if the call fails.
     pub(super) may_fail: bool,
-    /// How long it may take.
+    /// The call timeout.
     pub(super) timeout: Option<Duration>,
-    /// Whether it wants to hear of changes that others make after it.
+    /// Whether it is reinvoked after later changes to the object.
     pub(super) is_reinvoked: bool,
     /// Its `matchConditions`.
     pub(super) conditions: Conditions,
@@ -55,7 +55,7 @@ impl Configured {
         Self { objects, kind, read: Derived::default() }
     }
 
-    /// Those of now: by the names of their configurations, and in these as they stand there.
+    /// The current webhooks, ordered by configuration name and then by position in the configuration.
     pub(super) fn now(&self) -> Arc<[Webhook]> {
         let reader = self.objects.reader();
         self.read.now(reader, [&self.kind], |_| {
@@ -69,7 +69,7 @@ impl Configured {
 // === impl Webhook ===
 
 impl Webhook {
-    /// Those of a configuration.
+    /// The webhooks of one configuration.
     fn all(configuration: &Value) -> Vec<Self> {
         let mut seen: HashMap<&str, usize> = HashMap::new();
         let webhooks = configuration["webhooks"].as_array().into_iter().flatten();

@@ -29,20 +29,20 @@ use crate::conversion::Converter;
 use crate::webhooks::{Clients, Identities};
 use configured::{Configured, Webhook};
 
-/// What both plugins ask with.
+/// The dependencies shared by both webhook plugins.
 #[derive(Clone)]
 pub(crate) struct WebhookDispatcher {
-    /// Whom a rule means.
+    /// Matches writes against rules.
     pub(crate) matcher: Matcher,
-    /// Who calls.
+    /// The HTTP clients.
     pub(crate) clients: Clients,
-    /// Between versions.
+    /// Converts objects between versions.
     pub(crate) converter: Converter,
-    /// Whom match conditions ask.
+    /// The authorizer that match conditions query.
     pub(crate) authorizer: Authorizer,
 }
 
-/// What `--admission-control-config-file` says to either plugin.
+/// Either plugin's section of `--admission-control-config-file`.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 struct Settings {
@@ -62,7 +62,7 @@ impl Webhooks {
         Self { asking, configured: Configured::new(objects, configurations) }
     }
 
-    /// Takes who we are towards the webhooks.
+    /// Loads the credentials used to authenticate to webhooks.
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         let Some(document) = configuration else { return Ok(()) };
         let Settings { kube_config_file: path } =
@@ -78,12 +78,12 @@ impl Webhooks {
         Ok(())
     }
 
-    /// Those that may be asked about a write.
+    /// The webhooks that may apply to a write.
     fn about(&self, attributes: &Attributes<'_>) -> Arc<[Webhook]> {
         if is_exempt(attributes) { Arc::default() } else { self.configured.now() }
     }
 
-    /// As what a webhook is asked about a write, and what it is shown of it; None if it is not asked.
+    /// How a write matches a webhook, and the objects to send to it; `None` if the webhook is skipped.
     async fn seen<'a>(
         &self,
         webhook: &Webhook,

@@ -27,21 +27,21 @@ use crate::contract::Objects;
 use crate::contract::record::Level;
 use crate::input::decode;
 
-/// What the keys of audit annotations begin with: whether something was changed, and what.
+/// The key prefixes of the audit annotations that record whether the object was mutated, and the patch.
 const ANNOTATION: &str = "mutation.webhook.admission.k8s.io/";
 const PATCH: &str = "patch.webhook.admission.k8s.io/";
 
-/// The plugin.
+/// The `MutatingAdmissionWebhook` admission plugin.
 pub(crate) struct MutatingAdmissionWebhook {
     objects: Arc<dyn Objects>,
     webhooks: Webhooks,
 }
 
-/// What a webhook left of an object.
+/// The result of applying a webhook's patch.
 struct Changed {
     /// The object, in the version of the request.
     object: Value,
-    /// Whether it is another one than before.
+    /// Whether the object changed.
     differs: bool,
     /// The patch that the webhook sent.
     patch: Vec<u8>,
@@ -50,13 +50,13 @@ struct Changed {
 // === impl MutatingAdmissionWebhook ===
 
 impl MutatingAdmissionWebhook {
-    /// Asks the webhooks of these `configurations`.
+    /// Calls the webhooks of `configurations`.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: WebhookDispatcher) -> Self {
         Self { webhooks: Webhooks::new(objects.clone(), configurations, asking), objects }
     }
 
-    /// Asks one webhook; None if it changes nothing.
+    /// Calls one webhook. Returns `None` if it changes nothing.
     async fn ask(
         &self,
         webhook: &Webhook,
@@ -98,7 +98,7 @@ fn internal(why: String) -> Refusal {
     Refusal::Refused(Status::internal(why))
 }
 
-/// The patch of a verdict; None if there is nothing in it.
+/// A verdict's patch, or `None` if it is empty.
 fn read_patch(verdict: &Verdict) -> Result<Option<Patch>, Refusal> {
     if verdict.patch.is_empty() {
         return Ok(None);

@@ -23,7 +23,7 @@ const KIND: &str = "AdmissionReview";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version {
     V1,
-    /// Which took nearly anything for an answer.
+    /// Accepts almost any response.
     V1Beta1,
 }
 
@@ -45,7 +45,7 @@ struct Question<'a> {
     old_object: Option<&'a Value>,
 }
 
-/// An answer as it came.
+/// An unverified response.
 #[derive(Debug, Deserialize)]
 pub(super) struct ReviewResponse(Review<Response>);
 
@@ -62,14 +62,14 @@ struct Response {
     warnings: Option<Vec<String>>,
 }
 
-/// A `Status` in which what is `null` counts as left out, as Go reads it.
+/// Reads a `Status`, treating `null` fields as absent, as Go does.
 fn read_status<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Status>, D::Error> {
     let Some(mut fields) = Option::<Map<String, Value>>::deserialize(deserializer)? else { return Ok(None) };
     fields.retain(|_, value| !value.is_null());
     serde_json::from_value(Value::Object(fields)).map(Some).map_err(D::Error::custom)
 }
 
-/// What a webhook says.
+/// A webhook's verified response.
 #[derive(Debug)]
 pub(super) struct Verdict {
     pub(super) allowed: bool,
@@ -84,7 +84,7 @@ pub(super) struct Verdict {
 // === impl Version ===
 
 impl Version {
-    /// The first that a webhook names and we speak.
+    /// The first of the webhook's versions that the server supports.
     pub(super) fn of(understood: &[String]) -> Option<Self> {
         understood.iter().find_map(|version| match version.as_str() {
             "v1" => Some(Self::V1),
@@ -101,7 +101,7 @@ impl Version {
     }
 }
 
-/// The question as it is sent.
+/// Builds the AdmissionReview request.
 pub(super) fn ask(
     version: Version,
     uid: &str,
@@ -125,7 +125,7 @@ pub(super) fn ask(
 // === impl Answered ===
 
 impl ReviewResponse {
-    /// What the answer says, or why it is none. `mutating`: whether a patch may be in it.
+    /// Verifies the response and returns its verdict. `mutating`: whether it may contain a patch.
     pub(super) fn verify(self, version: Version, uid: &str, mutating: bool) -> Result<Verdict, String> {
         let Self(mut review) = self;
         let Some(response) = review.response.take() else { return Err("webhook response was absent".to_owned()) };
@@ -149,7 +149,7 @@ impl ReviewResponse {
     }
 }
 
-/// Only a mutating webhook sends a patch, and then says of which type.
+/// Only a mutating webhook may send a patch, and it must specify the patch type.
 fn check_patch(mutating: bool, patch: &[u8], patch_type: Option<&str>) -> Result<(), String> {
     let why = match (mutating, patch.is_empty(), patch_type) {
         (true, false, None) => "webhook returned response.patch but not response.patchType",

@@ -12,7 +12,7 @@ fn verify(version: Version, mutating: bool, answer: Value) -> Result<Verdict, St
     serde_json::from_value::<ReviewResponse>(answer).unwrap().verify(version, UID, mutating)
 }
 
-/// The cases of upstream's `TestVerifyAdmissionResponse`, and its words.
+/// The cases and messages of upstream's `TestVerifyAdmissionResponse`.
 #[test]
 fn an_answer_is_refused_in_upstreams_words() {
     let answer = |response: Value| json!({"apiVersion": "admission.k8s.io/v1", "kind": KIND, "response": response});
@@ -56,7 +56,7 @@ fn an_answer_is_refused_in_upstreams_words() {
         answer(json!({"uid": UID, "allowed": null, "status": {"code": 403, "message": null, "details": null}}));
     let verdict = verify(Version::V1, false, refused).unwrap();
     assert_eq!((verdict.allowed, verdict.status.unwrap().code), (false, 403), "null is nothing");
-    // The older review takes an answer without kind and uid, and without the type of its patch.
+    // v1beta1 accepts a response without kind, uid or patch type.
     let verdict = verify(Version::V1Beta1, true, json!({"response": {"patch": patch}})).unwrap();
     assert_eq!((verdict.allowed, verdict.patch_type.as_str()), (false, "JSONPatch"));
     assert!(verify(Version::V1Beta1, false, json!({"response": {"patch": patch}})).unwrap().patch.is_empty());

@@ -17,10 +17,10 @@ use super::configured::Webhook;
 use super::{WebhookDispatcher, Webhooks};
 use crate::contract::Objects;
 
-/// What the keys of audit annotations begin with.
+/// The prefix of audit annotation keys.
 const ANNOTATION: &str = "failed-open.validating.webhook.admission.k8s.io/";
 
-/// The plugin.
+/// The `ValidatingAdmissionWebhook` admission plugin.
 pub(crate) struct ValidatingAdmissionWebhook {
     webhooks: Webhooks,
 }
@@ -28,13 +28,13 @@ pub(crate) struct ValidatingAdmissionWebhook {
 // === impl ValidatingAdmissionWebhook ===
 
 impl ValidatingAdmissionWebhook {
-    /// Asks the webhooks of these `configurations`.
+    /// Calls the webhooks of `configurations`.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: WebhookDispatcher) -> Self {
         Self { webhooks: Webhooks::new(objects, configurations, asking) }
     }
 
-    /// Asks one webhook, the one of this index among those that are asked.
+    /// Calls one webhook. The index is its position among the matching webhooks.
     async fn ask(
         &self,
         index: usize,

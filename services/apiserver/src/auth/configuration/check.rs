@@ -10,10 +10,10 @@ use trireme_machinery::{duration, names};
 use super::{Configuration, ConnectionInfo, Hook, Length, SECOND, TYPES, WEBHOOK};
 use crate::auth::webhook::Conditions;
 
-/// The longest time that one try may take.
+/// The maximum timeout for one attempt.
 const LONGEST: i64 = 30 * SECOND;
 
-/// Everything that is wrong.
+/// All validation errors.
 pub(super) fn all(configuration: &Configuration) -> ErrorList {
     let (list, mut errors) = (Path::new("authorizers"), ErrorList::new());
     if configuration.authorizers.is_empty() {
@@ -95,7 +95,7 @@ fn check_place(info: &ConnectionInfo, at: &Path, errors: &mut ErrorList) {
         ("InClusterConfig", Some(file)) => {
             errors.push(field::invalid(&at_file, file, "can only be set when type=KubeConfigFile"));
         }
-        // Upstream's API server does not get far with it, either: there is nobody else in the cluster to ask.
+        // This does not work in upstream's API server either: there is no other server in the cluster to call.
         ("InClusterConfig", None) => {
             errors.push(field::invalid(&at.child("type"), &info.kind, "the API server can't ask itself"));
         }
@@ -111,7 +111,7 @@ fn check_place(info: &ConnectionInfo, at: &Path, errors: &mut ErrorList) {
     }
 }
 
-/// Why a path is none of a kubeconfig.
+/// Why a path is not a valid kubeconfig path.
 fn unfit(file: &FilePath) -> Option<String> {
     if !file.is_absolute() {
         return Some("must be an absolute path".to_owned());

@@ -9,7 +9,7 @@ fn read(authorizers: Value) -> Result<Configuration, String> {
     Configuration::read(file.to_string().as_bytes())
 }
 
-/// A webhook that is right but for this.
+/// A valid webhook with this change applied.
 fn webhook(kubeconfig: &str, change: Value) -> Value {
     let mut webhook = json!({
         "timeout": "3s", "subjectAccessReviewVersion": "v1", "failurePolicy": "Deny",
@@ -34,7 +34,8 @@ fn a_file_has_upstreams_defaults() {
     assert_eq!(hook.timeout.time(), Duration::from_secs(3));
 }
 
-/// After the cases of upstream's `TestValidateAuthorizationConfiguration` and `TestValidateAndCompileMatchConditions`.
+/// Based on the cases of upstream's `TestValidateAuthorizationConfiguration` and
+/// `TestValidateAndCompileMatchConditions`.
 #[test]
 fn what_is_wrong_is_told() {
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();
@@ -84,7 +85,7 @@ fn what_is_wrong_is_told() {
     assert!(Configuration::read(twice.as_bytes()).unwrap_err().contains("authorizers"), "the last word is not enough");
 }
 
-/// The words are those of upstream's `BuiltInAuthorizationOptions.Validate`.
+/// The messages are those of upstream's `BuiltInAuthorizationOptions.Validate`.
 #[test]
 fn flags_say_the_same() {
     let of = |flags: &[&str]| {

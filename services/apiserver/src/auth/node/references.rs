@@ -15,8 +15,8 @@ pub(super) enum Reference {
     ServiceAccount,
 }
 
-/// Whether the pod refers to the object of this kind and name in its namespace. A mirror pod refers to nothing: a
-/// node makes it, and must not gain by it.
+/// Whether the pod references the object of this kind and name in its namespace. A mirror pod references nothing,
+/// because a node creates it and must not gain access that way.
 pub(super) fn pod_refers(pod: &Value, what: Reference, name: &str) -> bool {
     if is_mirror(pod) {
         return false;

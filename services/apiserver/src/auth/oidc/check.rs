@@ -10,12 +10,13 @@ use super::rules::Rules;
 use super::settings::{Issuer, Settings};
 use crate::outbound::trust;
 
-/// How many issuers there may be.
+/// The maximum number of issuers.
 const MOST: usize = 64;
-/// The only way to compare audiences: one that agrees is enough.
+/// The only audience match policy: one matching audience is enough.
 const MATCH_ANY: &str = "MatchAny";
 
-/// Checks the settings. What is right becomes the rules of each issuer; `own` are issuers that can't be others'.
+/// Validates the settings and compiles each issuer's rules. `own` lists the server's own issuers, which may not be
+/// used.
 pub(super) fn check(settings: &Settings, own: &[String]) -> Result<Vec<Rules>, String> {
     let (root, issuers) = (Path::new("jwt"), &settings.jwt);
     if issuers.len() > MOST {
@@ -135,7 +136,7 @@ mod tests {
         json!([{"issuer": issuer, "claimMappings": mappings}])
     }
 
-    /// As upstream's `validation_test.go` expects them.
+    /// The messages that upstream's `validation_test.go` expects.
     #[test]
     fn mistakes_are_told_in_upstreams_words() {
         let (issuer, username) =

@@ -9,11 +9,11 @@ use trireme_machinery::path::Path;
 use super::rules::{Condition, Rules, Source};
 use super::settings::{ClaimRule, ExtraMapping, Jwt, Mapping, UserRule};
 
-/// `claims`: anything by name.
+/// The environment with `claims`, a map of dynamic values.
 static CLAIMS: LazyLock<Env> =
     LazyLock::new(|| Env::kubernetes().variable("claims", Type::map(Type::String, Type::Dyn)));
 
-/// `user`: what the claims became.
+/// The environment with `user`, the result of the claim mappings.
 static USER: LazyLock<Env> = LazyLock::new(|| {
     let texts = Type::list(Type::String);
     let fields = [
@@ -27,10 +27,10 @@ static USER: LazyLock<Env> = LazyLock::new(|| {
     Env::kubernetes().variable("user", Type::Object(Arc::new(user)))
 });
 
-/// The rules of an issuer. If there are errors, nobody may use them.
+/// Compiles an issuer's rules. The result must not be used if there are errors.
 pub(super) fn compile(jwt: &Jwt, at: &Path, errors: &mut ErrorList) -> Rules {
     let mut rules = Rules { escaped: is_escaped(jwt), ..Rules::default() };
-    // Whoever names users by their mail has to look whether it is theirs.
+    // Using the email claim as the username requires checking that the address is verified.
     let mut verified = false;
     claims(&jwt.claim_validation_rules, &at.child("claimValidationRules"), &mut rules, &mut verified, errors);
 
@@ -140,7 +140,7 @@ fn extra(written: &[ExtraMapping], at: &Path, rules: &mut Rules, verified: &mut 
     }
 }
 
-/// Where a part of the user comes from; with the expression, if it is one.
+/// The source of a user attribute, and its expression if it has one.
 fn source(mapping: &Mapping, at: &Path, is_needed: bool, errors: &mut ErrorList) -> (Source, Option<Expression>) {
     match (mapping.claim.as_str(), mapping.expression.as_str()) {
         ("", "") => {
@@ -172,7 +172,7 @@ fn source(mapping: &Mapping, at: &Path, is_needed: bool, errors: &mut ErrorList)
     }
 }
 
-/// Reads an expression; one that is a condition has to be true or false, whatever it is given.
+/// Compiles an expression. A condition must have the type bool for any input.
 fn read(env: &Env, source: &str, is_condition: bool, at: &Path, errors: &mut ErrorList) -> Option<Expression> {
     let why = match env.compile(source) {
         Ok(expression) if is_condition && *expression.output() != Type::Bool => "must evaluate to bool".to_owned(),

@@ -11,11 +11,11 @@ use super::provider::{Provider, Terms, issuer_of};
 use super::rules::Claims;
 use super::web::Web;
 
-/// Finds a claim that may be elsewhere.
+/// Resolves a distributed claim.
 pub(super) struct Distributed {
     claim: String,
     web: Web,
-    /// Who vouches for what is found there.
+    /// The issuers of the claim sources.
     issuers: Mutex<HashMap<String, Arc<Provider>>>,
 }
 
@@ -31,7 +31,7 @@ impl Distributed {
         Self { claim: claim.to_owned(), web, issuers: Mutex::default() }
     }
 
-    /// Adds the claim if the token leaves it to somebody else.
+    /// Adds the claim if the token delegates it to another source.
     pub(super) async fn expand(&self, claims: &mut Claims, terms: &Terms) -> Result<(), String> {
         let Some(endpoint) = self.endpoint(claims)? else { return Ok(()) };
         let found = self.resolve(&endpoint, terms).await?;
@@ -39,7 +39,7 @@ impl Distributed {
         Ok(())
     }
 
-    /// Where the claim is, if it is not here.
+    /// The claim's endpoint, if the token does not contain the claim.
     fn endpoint(&self, claims: &Claims) -> Result<Option<Endpoint>, String> {
         let names = claims.get("_claim_names").filter(|_| !claims.contains_key(&self.claim));
         let Some(names) = names else { return Ok(None) };
@@ -55,7 +55,7 @@ impl Distributed {
         Ok(Some(endpoint).filter(|endpoint| !endpoint.endpoint.is_empty()))
     }
 
-    /// What is said there: a token of its own, with the claim.
+    /// Fetches and verifies the endpoint's token, which contains the claim.
     async fn resolve(&self, endpoint: &Endpoint, terms: &Terms) -> Result<Claims, String> {
         let (url, claim) = (&endpoint.endpoint, &self.claim);
         let document = self.web.get(url, &endpoint.access_token).await;

@@ -8,14 +8,14 @@ use sha2::{Digest as _, Sha256};
 
 type Labels = Vec<(&'static str, String)>;
 
-/// A token of this issuer was judged.
+/// Records the authentication of a token from this issuer.
 pub(super) fn judged(issuer: &str, is_good: bool, took: Duration) {
     let labels = [("result", result(is_good).to_owned()), ("jwt_issuer_hash", hash(issuer))];
     metrics::histogram!("apiserver_authentication_jwt_authenticator_latency_seconds", &labels)
         .record(took.as_secs_f64());
 }
 
-/// The fetches of an issuer's keys.
+/// Metrics for an issuer's key fetches.
 pub(super) struct Fetches {
     labels: Labels,
     last: Last,
@@ -29,7 +29,7 @@ impl Fetches {
         }
     }
 
-    /// One ended, with these keys if it did well.
+    /// Records a fetch, with the keys if it succeeded.
     pub(super) fn count(&self, keys: Option<&[u8]>) {
         let labels = with(&self.labels, "result", result(keys.is_some()));
         metrics::gauge!("apiserver_authentication_jwt_authenticator_jwks_fetch_last_timestamp_seconds", &labels)
@@ -41,21 +41,21 @@ impl Fetches {
     }
 }
 
-/// The readings of the configuration.
+/// Metrics for configuration reloads.
 pub(super) struct Reloads {
     labels: Labels,
     last: Last,
 }
 
 impl Reloads {
-    /// The configuration that the server began with is no reload.
+    /// The initial configuration does not count as a reload.
     pub(super) fn new(server: &str, text: &[u8]) -> Self {
         let reloads = Self { labels: vec![("apiserver_id_hash", hash(server))], last: Last::default() };
         reloads.show(text);
         reloads
     }
 
-    /// It was read again, and counts if it is given here.
+    /// Records a reload, with the text if it succeeded.
     pub(super) fn count(&self, text: Option<&[u8]>) {
         let labels = with(&self.labels, "status", result(text.is_some()));
         metrics::counter!("apiserver_authentication_config_controller_automatic_reloads_total", &labels).increment(1);
@@ -71,7 +71,7 @@ impl Reloads {
     }
 }
 
-/// A metric that is 1 for the hash of what there is. What was there before is 0: labels can't be taken back.
+/// A metric that is 1 for the current hash. The previous hash is set to 0, because series cannot be removed.
 #[derive(Default)]
 struct Last(Mutex<Option<String>>);
 

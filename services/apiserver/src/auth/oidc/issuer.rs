@@ -11,18 +11,18 @@ use super::settings::Jwt;
 use super::web::Web;
 use crate::contract::UserInfo;
 
-/// An issuer that is believed.
+/// A trusted issuer.
 pub(super) struct Issuer {
     url: String,
     provider: Provider,
     terms: Terms,
-    /// Groups may be elsewhere, if a claim names them.
+    /// Resolves distributed groups, if groups are mapped from a claim.
     groups: Option<Distributed>,
     rules: Rules,
 }
 
 impl Issuer {
-    /// An issuer as it is configured, with what became of the rules there.
+    /// Creates an issuer from its configuration and compiled rules.
     pub(super) fn new(jwt: &Jwt, rules: Rules, own: &Own) -> Result<Self, String> {
         let (issuer, groups) = (&jwt.issuer, &jwt.claim_mappings.groups.claim);
         let web = Web::new(&issuer.certificate_authority)?;
@@ -36,12 +36,12 @@ impl Issuer {
         })
     }
 
-    /// Whether it has said where its keys are; it is asked if not.
+    /// Whether discovery has succeeded. Attempts it if not.
     pub(super) async fn is_ready(&self) -> bool {
         self.provider.ready().await.is_ok()
     }
 
-    /// Whose the token is; None if it is another issuer's.
+    /// The token's user, or `None` if the token is from another issuer.
     pub(super) async fn authenticate(&self, token: &str) -> Result<Option<UserInfo>, String> {
         if issuer_of(token).as_ref() != Some(&self.url) {
             return Ok(None);

@@ -14,10 +14,10 @@ use serde_json::Value;
 
 use crate::tokens::jwt::Signed;
 
-/// How tokens may be signed.
+/// The supported signing algorithms.
 pub(crate) const ALGORITHMS: [&str; 8] = ["ES256", "ES384", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512"];
 
-/// A key that verifies.
+/// A public verification key.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Key {
     id: String,
@@ -28,7 +28,7 @@ pub(super) struct Key {
 enum Public {
     /// Modulus and exponent.
     Rsa(Vec<u8>, Vec<u8>),
-    /// A point.
+    /// A curve point.
     P256(Vec<u8>),
     P384(Vec<u8>),
 }
@@ -45,7 +45,7 @@ struct Written {
     y: String,
 }
 
-/// The keys of a JSON Web Key Set. Those that nothing can be done with here are left out.
+/// Parses a JSON Web Key Set. Unsupported keys are skipped.
 pub(super) fn read(text: &[u8]) -> Result<Vec<Key>, String> {
     #[derive(Deserialize)]
     struct Set {
@@ -77,7 +77,7 @@ impl Key {
         Some(Self { id: written.kid, public })
     }
 
-    /// Whether it signed the token. A token that names no key may be anyone's.
+    /// Whether this key signed the token. A token without a key ID is tried against every key.
     pub(super) fn signed(&self, token: &Signed<'_>) -> bool {
         (token.key_id.is_empty() || token.key_id == self.id)
             && self.verifies(&token.algorithm, token.message.as_bytes(), &token.signature)
@@ -119,7 +119,7 @@ mod tests {
 
     use super::*;
 
-    /// Signatures over `header.claims` that `openssl dgst` made.
+    /// Signatures over `header.claims`, generated with `openssl dgst`.
     const RSA: &str = include_str!("rsa.json");
 
     #[test]

@@ -29,25 +29,25 @@ pub(crate) use jwks::ALGORITHMS;
 pub(crate) use reloader::Reloader;
 pub(crate) use settings::Settings;
 
-/// What issuers have to know of this server.
+/// The server settings that issuers need.
 pub(crate) struct Own {
-    /// Its own issuers, which nobody else may pass for.
+    /// The server's own issuers, which no external issuer may use.
     pub(crate) issuers: Vec<String>,
-    /// Its audiences: a token that an issuer vouches for counts for them.
+    /// The server's audiences, for which an authenticated token is valid.
     pub(crate) audiences: Vec<String>,
-    /// How tokens may be signed.
+    /// The allowed signing algorithms.
     pub(crate) algorithms: Vec<String>,
     /// The name of this replica.
     pub(crate) server: String,
 }
 
-/// The issuers that are believed now.
+/// The currently trusted issuers.
 pub(crate) struct Issuers {
     issuers: ArcSwap<Vec<Issuer>>,
     own: Own,
 }
 
-/// Believes the issuers of `settings`, which `file` says if it is there. The keeper has to run.
+/// Trusts the issuers in `settings`, which were read from `file` if given. The caller must run the returned reloader.
 pub(crate) fn believe(settings: Settings, file: Option<&Path>, own: Own) -> Result<(Arc<Issuers>, Reloader), String> {
     let issuers = Arc::new(Issuers { issuers: ArcSwap::from_pointee(made(&settings, &own)?), own });
     let keeper = Reloader::new(issuers.clone(), file, settings);
@@ -59,7 +59,7 @@ fn made(settings: &Settings, own: &Own) -> Result<Vec<Issuer>, String> {
     settings.jwt.iter().zip(rules).map(|(jwt, rules)| Issuer::new(jwt, rules, own)).collect()
 }
 
-/// Whether all of them have said where their keys are.
+/// Whether discovery has succeeded for all issuers.
 async fn are_ready(issuers: &[Issuer]) -> bool {
     let asked: Vec<_> = issuers.iter().map(Issuer::is_ready).collect();
     join_all(asked).await.into_iter().all(|ready| ready)

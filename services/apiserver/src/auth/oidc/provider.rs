@@ -19,24 +19,24 @@ use super::web::Web;
 use crate::contract::user::quoted_list;
 use crate::tokens::jwt::{self, Signed};
 
-/// After how long an issuer is asked again that did not say where its keys are.
+/// The delay before retrying a failed discovery.
 const PAUSE: Duration = Duration::from_secs(10);
-/// So long before their time keys are as good as old.
+/// Keys count as stale this long before they expire.
 const EARLY: Duration = Duration::from_secs(30);
-/// By how much a token may be from the future, in seconds.
+/// The allowed clock skew for tokens that are not valid yet, in seconds.
 const LEEWAY: i64 = 60;
-/// The one issuer that leaves out its scheme at times, and how it is written then.
+/// The one issuer that sometimes omits its URL scheme, with and without it.
 const GOOGLE: (&str, &str) = ("https://accounts.google.com", "accounts.google.com");
 
-/// An issuer's keys, learned when they are needed.
+/// An issuer's keys, fetched on demand.
 pub(super) struct Provider {
     issuer: String,
-    /// Where it describes itself.
+    /// The discovery URL.
     description: String,
     web: Web,
-    /// Where its keys are.
+    /// The JWKS URL.
     place: OnceCell<String>,
-    /// When it did not say so.
+    /// When discovery last failed.
     silent: Mutex<Option<Instant>>,
     keys: ArcSwap<Keys>,
     asking: Turn<()>,
@@ -46,22 +46,22 @@ pub(super) struct Provider {
 #[derive(Clone, Default)]
 struct Keys {
     keys: Arc<[Key]>,
-    /// Until when they are all that there are.
+    /// When the cached keys expire.
     until: Option<Instant>,
-    /// Why there are no newer ones, if the issuer was asked in vain.
+    /// The error of the last refresh, if it failed.
     failure: Option<String>,
 }
 
-/// What has to be so of every token of an issuer.
+/// The requirements for every token of an issuer.
 #[derive(Clone)]
 pub(super) struct Terms {
-    /// One of these has to be the token's.
+    /// The token must have one of these audiences.
     pub(super) audiences: Vec<String>,
     pub(super) algorithms: Vec<String>,
 }
 
 impl Provider {
-    /// An issuer that describes itself at `description`, or where everybody does if that is empty.
+    /// An issuer whose discovery URL is `description`, or the well-known one if that is empty.
     pub(super) fn new(issuer: &str, description: &str, web: Web, fetches: Option<Fetches>) -> Self {
         let usual = || format!("{}/.well-known/openid-configuration", issuer.strip_suffix('/').unwrap_or(issuer));
         Self {
@@ -76,11 +76,11 @@ impl Provider {
         }
     }
 
-    /// Where its keys are. One that did not say so just now is not asked again.
+    /// The JWKS URL. Discovery is not retried right after a failure.
     pub(super) async fn ready(&self) -> Result<&str, String> {
         let rests = || self.silent.lock().is_some_and(|since| since.elapsed() < PAUSE);
         let place = self.place.get_or_try_init(|| async {
-            // Nor is it by those who waited while somebody asked.
+            // Callers that waited for the failed attempt do not retry either.
             if rests() {
                 return Err(());
             }
@@ -114,7 +114,7 @@ impl Provider {
         Ok(found.jwks_uri)
     }
 
-    /// The claims of a token that this issuer signed, if they are as they should be.
+    /// Verifies a token's signature and claims, and returns the claims.
     pub(super) async fn verify(&self, token: &str, terms: &Terms) -> Result<Claims, String> {
         let signed = Signed::read(token).map_err(|why| format!("oidc: malformed jwt: {why}"))?;
         if !terms.algorithms.contains(&signed.algorithm) {
@@ -127,11 +127,11 @@ impl Provider {
         Ok(claims)
     }
 
-    /// Looks for the key that signed the token; if there is none, among those that the issuer has by now.
+    /// Finds the key that signed the token, and refreshes the keys if none did.
     async fn has_signed(&self, token: &Signed<'_>) -> Result<(), String> {
         let unknown = || Err("failed to verify id token signature".to_owned());
         let known = self.keys.load_full();
-        // Even if they are old: the issuer may be away.
+        // Use stale keys too, because the issuer may be unavailable.
         if known.signed(token) {
             return Ok(());
         }
@@ -140,7 +140,7 @@ impl Provider {
         }
         let turn = self.asking.lock().await;
         let mut keys = self.keys.load_full();
-        // Else somebody has asked meanwhile, and what he heard counts, even if it was nothing.
+        // Otherwise another task has fetched in the meantime, and its result is used even if it failed.
         if Arc::ptr_eq(&keys, &known) {
             let fetched = self.fetch().await;
             keys = Arc::new(fetched.unwrap_or_else(|why| Keys { failure: Some(why), ..Keys::clone(&known) }));
@@ -214,7 +214,7 @@ fn shown(seconds: i64) -> String {
     at.strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string()
 }
 
-/// The issuer that a token names. Nobody has said yet that it is to be believed.
+/// The token's issuer claim, unverified.
 pub(super) fn issuer_of(token: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Named {

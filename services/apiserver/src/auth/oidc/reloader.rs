@@ -10,13 +10,13 @@ use super::instrumentation::Reloads;
 use super::settings::{AnonymousUsers, Settings};
 use super::{Issuers, are_ready, made};
 
-/// How often the file is looked at.
+/// How often the file is polled.
 const RHYTHM: Duration = Duration::from_secs(1);
-/// How long new issuers may take to say where their keys are, and how often they are asked.
+/// The timeout for discovery of new issuers, and the retry interval.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Asks issuers where their keys are before a token comes, and reads the file again when it changes.
+/// Runs issuer discovery before the first token arrives, and reloads the file when it changes.
 pub(crate) struct Reloader {
     issuers: Arc<Issuers>,
     file: Option<File>,
@@ -24,16 +24,16 @@ pub(crate) struct Reloader {
 
 struct File {
     path: PathBuf,
-    /// What was read last, whether it could be used or not.
+    /// The contents last read, whether valid or not.
     seen: Vec<u8>,
     is_there: bool,
-    /// Who needs no credentials: that can't change while the server runs.
+    /// The anonymous access setting, which cannot change at runtime.
     anonymous: Option<AnonymousUsers>,
     reloads: Reloads,
 }
 
 impl Reloader {
-    /// Keeps `issuers`, which were made of `settings`.
+    /// Maintains `issuers`, which were built from `settings`.
     pub(super) fn new(issuers: Arc<Issuers>, file: Option<&Path>, settings: Settings) -> Self {
         let Settings { text: seen, anonymous, .. } = settings;
         let file = file.map(|path| {
@@ -43,7 +43,7 @@ impl Reloader {
         Self { issuers, file }
     }
 
-    /// Runs as long as there is something to do.
+    /// Runs until there is nothing left to do.
     pub(crate) async fn run(mut self) {
         let mut clock = interval(RHYTHM);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -64,7 +64,7 @@ impl File {
         let text = match tokio::fs::read(&self.path).await {
             Ok(text) => text,
             Err(error) => {
-                // Told once, looked for on and on.
+                // Log once, but keep polling.
                 if std::mem::replace(&mut self.is_there, false) {
                     tracing::error!(%error, "failed to read the authentication configuration; keeping the previous one");
                     self.reloads.count(None);

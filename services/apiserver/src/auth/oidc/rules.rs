@@ -11,30 +11,30 @@ use crate::auth::EVALUATION;
 use crate::contract::UserInfo;
 use crate::contract::user::extra;
 
-/// What a token says.
+/// A token's claims.
 pub(super) type Claims = Object<String, Value>;
 
-/// What is wrong with groups and the like that an expression made.
+/// The error for an expression that returns the wrong type for groups and similar lists.
 const NO_TEXTS: &str = "expression must return a string or a list of strings";
 
-/// What an issuer's tokens mean.
+/// An issuer's claim mappings and validation rules.
 #[derive(Default)]
 pub(super) struct Rules {
     pub(super) username: Source,
     pub(super) groups: Source,
     pub(super) uid: Source,
     pub(super) extra: Vec<(String, Program)>,
-    /// Claims and the values that they have to have.
+    /// Required claims and their values.
     pub(super) required: Vec<(String, String)>,
-    /// What has to be so of the claims.
+    /// Claim validation rules.
     pub(super) claims: Vec<Condition>,
-    /// What has to be so of the user.
+    /// User validation rules.
     pub(super) users: Vec<Condition>,
     /// Whether expressions name fields in the escaped form, as `a__dot__b`.
     pub(super) escaped: bool,
 }
 
-/// Where a part of the user comes from.
+/// The source of a user attribute.
 #[derive(Default)]
 pub(super) enum Source {
     #[default]
@@ -46,14 +46,14 @@ pub(super) enum Source {
     Expression(Program),
 }
 
-/// An expression that has to be true, and what is said if it is not.
+/// An expression that must be true, and the message if it is not.
 pub(super) struct Condition {
     pub(super) program: Program,
     pub(super) message: String,
 }
 
 impl Rules {
-    /// The user that the claims make; or the error, in upstream's words.
+    /// Maps the claims to a user. The error messages are upstream's.
     pub(super) fn user(&self, claims: &Claims) -> Result<UserInfo, String> {
         let seen = self.object(claims);
         let user = UserInfo {
@@ -167,7 +167,7 @@ impl Rules {
         }
     }
 
-    /// Fields by their names, and by those that expressions write for them if any does.
+    /// Exposes fields by name, and by escaped name too if any expression uses that form.
     fn object(&self, fields: &Claims) -> Cel {
         let mut entries = BTreeMap::new();
         for (name, field) in fields {
@@ -177,7 +177,7 @@ impl Rules {
             {
                 entries.insert(Key::String(written.into()), field.clone());
             }
-            // A name in that form means the other field, even if there is one that is called so.
+            // An escaped name refers to the unescaped field, even if a field with that literal name exists.
             if !self.escaped || unescape(name).is_none() {
                 entries.insert(Key::String(name.as_str().into()), field);
             }
@@ -192,7 +192,7 @@ fn evaluate(program: &Program, name: &str, value: &Cel) -> Result<Cel, String> {
     found.map_err(|error| format!("expression '{}' resulted in error: {error}", program.source()))
 }
 
-/// Whether all of them are true; if not, what is said of the first that is not.
+/// Checks that all conditions are true, or returns the message of the first that is not.
 fn hold(conditions: &[Condition], name: &str, value: &Cel) -> Result<(), String> {
     let found = conditions.iter().map(|condition| evaluate(&condition.program, name, value));
     let found: Vec<Cel> = found.collect::<Result<_, _>>()?;
@@ -218,7 +218,7 @@ fn text(claim: Option<&Value>) -> Result<String, String> {
     }
 }
 
-/// One text or several: some issuers write a single one without a list.
+/// A string or a list of strings. Some issuers omit the list for a single value.
 pub(super) fn texts(claim: &Value) -> Result<Vec<String>, String> {
     match claim {
         Value::Null => Ok(Vec::new()),
@@ -229,7 +229,7 @@ pub(super) fn texts(claim: &Value) -> Result<Vec<String>, String> {
     }
 }
 
-/// The texts that an expression made. Empty ones are none.
+/// The strings that an expression returned, without empty ones.
 fn made_texts(value: &Cel) -> Result<Vec<String>, String> {
     let mut texts = match value {
         Cel::Null => Vec::new(),
@@ -258,7 +258,7 @@ mod tests {
         rules[0].user(&claims)
     }
 
-    /// The example of the documentation of structured authentication, token and all.
+    /// The example from the structured authentication documentation, including its token.
     #[test]
     fn expressions_make_the_user() {
         let jwt = json!({
@@ -332,7 +332,7 @@ mod tests {
     fn fields_go_by_their_escaped_names_too() {
         let jwt = json!({"claimMappings": {"username": {"expression": "claims.a__dot__b.c__slash__d[0] + claims['a.b']['e']"}}});
         assert_eq!(user(jwt, json!({"a.b": {"c/d": ["x"], "e": "y"}})).unwrap().name, "xy");
-        // Whoever may choose the name of a claim does not choose what another says.
+        // A claim with an attacker-chosen name must not shadow another claim.
         let jwt = json!({"claimMappings": {"username": {"expression": "claims.a__dot__b"}}});
         assert_eq!(user(jwt.clone(), json!({"a.b": "x", "a__dot__b": "forged"})).unwrap().name, "x");
         assert!(user(jwt, json!({"a__dot__b": "forged"})).is_err());

@@ -9,18 +9,18 @@ const KIND: &str = "AuthenticationConfiguration";
 const VERSIONS: [&str; 3] =
     ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
 
-/// All of it.
+/// The authentication configuration.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     pub(crate) jwt: Vec<Jwt>,
     pub(crate) anonymous: Option<AnonymousUsers>,
-    /// What it was read from.
+    /// The source text.
     #[serde(skip)]
     pub(crate) text: Vec<u8>,
 }
 
-/// An issuer, and what its tokens say.
+/// An issuer with its claim rules.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub(crate) struct Jwt {
@@ -67,7 +67,7 @@ pub(crate) struct Mappings {
     pub(crate) extra: Vec<ExtraMapping>,
 }
 
-/// A claim with what is put before it, or an expression.
+/// A claim with a prefix, or an expression.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Mapping {
@@ -90,7 +90,7 @@ pub(crate) struct ExtraMapping {
     pub(crate) value_expression: String,
 }
 
-/// Who needs no credentials.
+/// The anonymous access settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AnonymousUsers {
@@ -105,7 +105,7 @@ pub(crate) struct Condition {
 }
 
 impl Settings {
-    /// Reads the file's text.
+    /// Parses the file's contents.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, String> {
         if text.is_empty() {
             return Err("empty config data".to_owned());

@@ -19,14 +19,14 @@ use crate::tokens::keys::tests::pem_key;
 use crate::tokens::{SigningKey, jwt};
 use crate::webhooks::Clients;
 
-/// What an issuer publishes.
+/// The keys that an issuer publishes.
 type Keys = Arc<Mutex<Vec<Value>>>;
 
 fn new_key() -> Arc<SigningKey> {
     Arc::new(SigningKey::from_pem(pem_key().as_bytes()).unwrap())
 }
 
-/// An issuer that publishes this key, and more if they are added. It knows groups, too.
+/// An issuer that publishes this key and any added later. It also serves groups.
 async fn issuer(key: &Arc<SigningKey>) -> (Site, Keys) {
     let keys: Keys = Arc::new(Mutex::new(vec![key.verifying().jwk().unwrap()]));
     let (published, key) = (keys.clone(), key.clone());
@@ -41,7 +41,7 @@ async fn issuer(key: &Arc<SigningKey>) -> (Site, Keys) {
     (site.await, keys)
 }
 
-/// Jane's token, with these claims too.
+/// Jane's token, with these extra claims.
 fn token(key: &SigningKey, issuer: &str, more: &Value) -> String {
     let end = jiff::Timestamp::now().as_second() + 600;
     let mut claims = json!({"iss": issuer, "aud": "kubernetes", "exp": end, "sub": "jane"});
@@ -60,7 +60,7 @@ fn authenticator(flags: &[String]) -> Authenticator {
     build(&config, &reader, Registry::builtin(), &clients, &tasks, "apiserver-1").unwrap().authenticator
 }
 
-/// The words are upstream's and go-oidc's.
+/// The messages are upstream's and go-oidc's.
 #[tokio::test]
 async fn an_issuer_of_the_flags_is_believed() {
     let key = new_key();
@@ -102,7 +102,7 @@ async fn an_issuer_of_the_flags_is_believed() {
     assert!(whose(signed).await.is_ok(), "the issuer is asked for a key that nobody knows");
 }
 
-/// As go-oidc, whose callers share what is under way, well or not.
+/// As in go-oidc, callers share an in-flight fetch whether it succeeds or fails.
 #[tokio::test]
 async fn those_who_wait_for_keys_hear_that_there_are_none() {
     let site = Site::start(|origin, asked| match asked.path.as_str() {
@@ -159,7 +159,7 @@ async fn the_file_is_read_again_when_it_changes() {
     std::fs::write(&file, written(&two)).unwrap();
     let look = async || authenticator.token(&theirs, &[]).await.ok();
     poll::found("the new issuer", poll::TIMEOUT, look).await.unwrap();
-    // One that was not seen before: what was is remembered for some seconds.
+    // Use a new token, because results are cached for a few seconds.
     let ours = token(&first, &one.origin, &json!({"jti": "new"}));
     assert_eq!(authenticator.token(&ours, &[]).await.unwrap_err(), "invalid bearer token");
 }

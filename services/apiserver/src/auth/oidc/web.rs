@@ -17,16 +17,16 @@ use url::Url;
 use crate::outbound::dial::{Endpoint, empty};
 use crate::outbound::trust;
 
-/// How long a document may take.
+/// The timeout for fetching a document.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// A longer one is not read.
+/// The maximum document size.
 const LONGEST: usize = 4 << 20;
-/// So many times a document may be elsewhere.
+/// The maximum number of redirects.
 const MOVES: usize = 10;
-/// So much of a refusal is told.
+/// How much of an error response is reported.
 const TOLD: usize = 1024;
 
-/// Gets documents from those whom the same authorities vouch for.
+/// An HTTPS client for one set of trusted CAs.
 #[derive(Clone)]
 pub(super) struct Web {
     tls: Arc<ClientConfig>,
@@ -34,19 +34,19 @@ pub(super) struct Web {
 
 pub(super) struct Document {
     pub(super) body: Bytes,
-    /// For how long it may be remembered.
+    /// How long it may be cached.
     pub(super) life: Duration,
 }
 
 impl Web {
-    /// Believes these authorities (PEM); whom the machine believes if there are none.
+    /// Trusts these CAs (PEM), or the system roots if there are none.
     pub(super) fn new(authorities: &str) -> Result<Self, String> {
         let verifier = trust::verifier(authorities.as_bytes())?;
         let tls = client_config_with(verifier, None, &["http/1.1"]).map_err(|error| error.to_string())?;
         Ok(Self { tls })
     }
 
-    /// Gets a document; `token` is shown to who has it, if there is one.
+    /// Fetches a document, sending `token` unless it is empty.
     pub(super) async fn get(&self, url: &str, token: &str) -> Result<Document, String> {
         let answered = timeout(TIMEOUT, self.follow(url, token)).await;
         let answered = answered.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
@@ -57,7 +57,7 @@ impl Web {
         let mut url = Url::parse(url).map_err(|why| why.to_string())?;
         for _ in 0..MOVES {
             let (head, body) = self.ask(&url, token).await?.into_parts();
-            // Another place is not to see the token.
+            // Do not follow redirects with a token, which would leak it.
             let moved = head.headers.get(LOCATION).filter(|_| head.status.is_redirection() && token.is_empty());
             if let Some(place) = moved.and_then(|place| place.to_str().ok()) {
                 url = url.join(place).map_err(|why| why.to_string())?;
@@ -99,7 +99,7 @@ impl Web {
     }
 }
 
-/// For how long an answer with these headers may be remembered by who serves many.
+/// How long a shared cache may keep a response with these headers.
 fn life(headers: &HeaderMap) -> Duration {
     let text = headers.get(CACHE_CONTROL).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let text = text.to_ascii_lowercase();
@@ -131,7 +131,7 @@ mod tests {
         }
     }
 
-    /// Whoever could change keys on their way could sign for anybody.
+    /// An attacker who could replace keys in transit could sign tokens for any user.
     #[tokio::test]
     async fn nothing_is_fetched_in_the_clear() {
         let refusal = Web::new("").unwrap().get("http://127.0.0.1:1/keys", "").await.err().unwrap();

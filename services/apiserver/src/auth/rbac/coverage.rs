@@ -9,25 +9,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::rule::{PolicyRule, matches_url};
 use crate::contract::user::quoted_list;
 
-/// How many short words one check may compare.
+/// The maximum number of short-string comparisons in one check.
 const MOST_COMPARISONS: usize = 10_000_000;
-/// How many bytes count as one short word.
+/// The number of bytes that count as one short string.
 const WORD: usize = 64;
-/// How many bytes of what is missing are told.
+/// The maximum size, in bytes, of the reported missing permissions.
 const MOST_TOLD: usize = 1 << 20;
 const CUT_SHORT: &str =
     "(too many permissions to check them all; the verbs \"escalate\" and \"bind\" grant without a check)";
 
-/// What is not covered.
+/// The permissions that are not covered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Uncovered {
-    /// Each of one verb and one resource or URL.
+    /// Each has one verb and one resource or URL.
     rules: Vec<PolicyRule>,
-    /// Whether everything was looked at.
+    /// Whether the check ran to completion.
     is_complete: bool,
 }
 
-/// A walk through wanted permissions. Its steps answer None when one of the limits is reached.
+/// A traversal of the requested permissions. Its steps return `None` when a limit is reached.
 struct Walk {
     comparisons_left: usize,
     bytes_left: usize,
@@ -44,7 +44,7 @@ enum List {
     Urls,
 }
 
-/// Checks that `held` covers all of `wanted`: each single permission by one rule.
+/// Checks that `held` covers `wanted`. Each individual permission must be covered by a single rule.
 pub(crate) fn covers(held: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), Uncovered> {
     use List::{Groups, Names, Resources, Urls, Verbs};
     let held: Vec<_> = held.iter().collect();
@@ -65,7 +65,8 @@ pub(crate) fn covers(held: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), U
 // === impl Walk ===
 
 impl Walk {
-    /// Goes through the product of these lists of a rule. `held` are the rules that cover the words `chosen` before.
+    /// Traverses the cross product of these lists of a rule. `held` are the rules that cover the values `chosen` so
+    /// far.
     fn through<'a>(
         &mut self,
         wanted: &'a PolicyRule,
@@ -106,7 +107,7 @@ impl Walk {
     }
 }
 
-/// As how many short words this one counts.
+/// How many short strings this one counts as.
 fn weight(word: &str) -> usize {
     1 + word.len() / WORD
 }
@@ -124,7 +125,7 @@ impl List {
         }
     }
 
-    /// Whether this list of a held rule covers a word. By upstream's `ruleCovers`.
+    /// Whether this list of a held rule covers a value. Follows upstream's `ruleCovers`.
     fn covers(self, held: &PolicyRule, word: &str) -> bool {
         let mut words = self.of(held).iter();
         match self {
@@ -142,7 +143,7 @@ impl List {
 // === impl Uncovered ===
 
 impl Uncovered {
-    /// One line for each resource, its verbs together, in order of the alphabet.
+    /// One line per resource with all its verbs, in alphabetical order.
     #[must_use]
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut simple: BTreeMap<_, PolicyRule> = BTreeMap::new();

@@ -12,7 +12,7 @@ use super::rule::PolicyRule;
 use crate::contract::user::service_account_name;
 use crate::contract::{Stored, UserInfo};
 
-/// Which role a binding gives.
+/// The role that a binding grants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct RoleRef {
@@ -32,10 +32,10 @@ struct Subject {
     namespace: String,
 }
 
-/// Where a binding counts.
+/// The scope of a binding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// Everywhere.
+    /// Cluster-wide.
     Cluster,
     /// In one namespace.
     Namespace(String),
@@ -47,12 +47,12 @@ pub(crate) struct Binding {
     name: String,
     scope: Scope,
     subjects: Vec<Subject>,
-    /// The role that it gives.
+    /// The role that it grants.
     pub(crate) role: RoleRef,
     revision: i64,
 }
 
-/// A binding that applies to the one who asks, by one of its subjects.
+/// A binding that applies to the requesting user through one of its subjects.
 pub(crate) struct Grant<'a> {
     /// The binding.
     pub(crate) binding: &'a Binding,
@@ -62,14 +62,14 @@ pub(crate) struct Grant<'a> {
 struct Role {
     rules: Vec<PolicyRule>,
     labels: BTreeMap<String, String>,
-    /// What it gathers rules from; none for most.
+    /// Its aggregation selectors; usually empty.
     gathers: Vec<Selector>,
     revision: i64,
 }
 
 type Key = (String, String);
 
-/// Bindings of one scope, found by subject.
+/// The bindings of one scope, indexed by subject.
 #[derive(Default)]
 struct Bindings {
     all: Vec<Arc<Binding>>,
@@ -81,7 +81,7 @@ struct Bindings {
 #[derive(Default)]
 pub(crate) struct Index {
     roles: HashMap<Key, Arc<Role>>,
-    /// The rules of cluster roles that gather those of others, as they are now: a controller writes them down later.
+    /// The current rules of aggregated cluster roles. A controller writes them to the objects later.
     gathered: HashMap<String, Vec<PolicyRule>>,
     cluster: Bindings,
     namespaces: HashMap<String, Bindings>,
@@ -89,7 +89,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// A new index of these objects. What did not change is taken over from this one.
+    /// Builds an index of these objects, reusing unchanged entries from this one.
     #[must_use]
     pub(crate) fn rebuild(
         &self,
@@ -126,7 +126,7 @@ impl Index {
         next
     }
 
-    /// Adds the rules of a cluster role, and of those that it gathers from, each once.
+    /// Adds the rules of a cluster role and of the roles that it aggregates, visiting each once.
     fn gather<'a>(&'a self, name: &'a str, seen: &mut HashSet<&'a str>, rules: &mut Vec<PolicyRule>) {
         let Some(role) = self.roles.get(&(String::new(), name.to_owned())) else { return };
         if !seen.insert(name) {
@@ -148,17 +148,17 @@ impl Index {
         }
     }
 
-    /// The bindings that apply to `user`: those of the cluster, then those of the namespace.
+    /// The bindings that apply to `user`: cluster-wide ones first, then those of the namespace.
     pub(crate) fn grants<'a>(&'a self, user: &'a UserInfo, namespace: &'a str) -> impl Iterator<Item = Grant<'a>> + 'a {
         let local = self.namespaces.get(namespace).map(|bindings| bindings.grants(user, namespace));
         self.cluster.grants(user, "").chain(local.into_iter().flatten())
     }
 
-    /// The rules of a role as a binding in `namespace` (none for one of the cluster) refers to it.
+    /// The rules of the role that a binding in `namespace` (empty for a cluster role binding) references.
     pub(crate) fn rules_of(&self, role: &RoleRef, namespace: &str) -> Result<&[PolicyRule], String> {
         let missing = |resource: &str| format!("{resource}.{} {} not found", super::GROUP, quote(&role.name));
         let (key, resource) = match role.kind.as_str() {
-            // Only validation keeps a ClusterRoleBinding from naming one.
+            // Only validation prevents a ClusterRoleBinding from referencing a Role.
             "Role" if namespace.is_empty() => return Err(missing("role")),
             "Role" => ((namespace.to_owned(), role.name.clone()), "role"),
             "ClusterRole" => ((String::new(), role.name.clone()), "clusterrole"),
@@ -222,7 +222,7 @@ impl Subject {
 }
 
 impl Binding {
-    /// The namespace of the roles that it may name; none for a binding of the cluster.
+    /// The namespace of the roles that it may reference; empty for a cluster role binding.
     #[must_use]
     pub(crate) fn namespace(&self) -> &str {
         match &self.scope {
@@ -233,7 +233,7 @@ impl Binding {
 }
 
 impl Grant<'_> {
-    /// The grant in upstream's words: `RoleBinding "b/ns" of Role "r" to User "u"`.
+    /// The grant in upstream's format: `RoleBinding "b/ns" of Role "r" to User "u"`.
     #[must_use]
     pub(crate) fn describe(&self) -> String {
         let Binding { name, scope, role, .. } = self.binding;

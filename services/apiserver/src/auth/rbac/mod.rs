@@ -18,7 +18,7 @@ use crate::contract::{Derived, Reader, UserInfo};
 /// The API group of roles and bindings.
 pub(crate) const GROUP: &str = "rbac.authorization.k8s.io";
 
-/// Answers from the roles and bindings in the watch cache, through an index that is replaced when they change.
+/// Authorizes from the roles and bindings in the watch cache, through an index that is replaced when they change.
 pub(crate) struct Rbac {
     reader: Arc<dyn Reader>,
     kinds: Kinds,
@@ -47,7 +47,7 @@ impl Rbac {
         Some(Self { reader, kinds, index: Derived::default() })
     }
 
-    /// The index as of now.
+    /// The current index.
     #[must_use]
     pub(crate) fn index(&self) -> Arc<Index> {
         let kinds: [&Kind; 4] = [
@@ -62,7 +62,7 @@ impl Rbac {
         })
     }
 
-    /// May `user` do this?
+    /// Authorizes a request by `user`.
     #[must_use]
     pub(crate) fn authorize(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
         let index = self.index();
@@ -83,7 +83,7 @@ impl Rbac {
         }
     }
 
-    /// Every rule that applies to `user` in `namespace`, and what could not be resolved.
+    /// Every rule that applies to `user` in `namespace`, and any resolution errors.
     #[must_use]
     pub(crate) fn rules_for(&self, user: &UserInfo, namespace: &str) -> (Vec<PolicyRule>, Vec<String>) {
         let index = self.index();

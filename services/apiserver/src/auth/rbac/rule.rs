@@ -16,16 +16,16 @@ pub(crate) struct PolicyRule {
     /// Resources: `pods`, `pods/log`, `*/scale`, `*`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) resources: Vec<String>,
-    /// Names of objects; none means all.
+    /// Object names; empty means all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) resource_names: Vec<String>,
-    /// Paths outside the API; a `*` may stand at the end.
+    /// Non-resource paths, which may end in `*`.
     #[serde(rename = "nonResourceURLs", skip_serializing_if = "Vec::is_empty")]
     pub(crate) non_resource_urls: Vec<String>,
 }
 
 impl PolicyRule {
-    /// Whether the rule allows what is asked.
+    /// Whether the rule allows the request.
     #[must_use]
     pub(crate) fn allows(&self, asked: &Attributes<'_>) -> bool {
         if !has_or_star(&self.verbs, asked.verb) {

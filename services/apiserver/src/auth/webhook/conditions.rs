@@ -11,17 +11,17 @@ use trireme_machinery::path::Path;
 use crate::auth::EVALUATION;
 use crate::auth::configuration::MatchCondition;
 
-/// There are no more of them.
+/// The maximum number of match conditions.
 const MOST: usize = 64;
 
-/// All of one webhook.
+/// The match conditions of one webhook.
 #[derive(Debug, Default)]
 pub(in crate::auth) struct Conditions(Vec<Program>);
 
 // === impl Conditions ===
 
 impl Conditions {
-    /// Reads them; `at` is where the webhook stands.
+    /// Compiles the conditions. `at` is the webhook's field path.
     pub(in crate::auth) fn read(conditions: &[MatchCondition], at: &Path) -> Result<Self, ErrorList> {
         let list = at.child("matchConditions");
         if conditions.len() > MOST {
@@ -45,12 +45,12 @@ impl Conditions {
         if errors.is_empty() { Ok(Self(programs)) } else { Err(errors) }
     }
 
-    /// Whether there are any.
+    /// Whether there are no conditions.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether all hold for a question. One that does not decides, whatever others fail of.
+    /// Whether all conditions are true for a review. A false condition takes precedence over errors in others.
     pub(super) fn hold(&self, spec: &Json) -> Result<bool, String> {
         let (given, interrupt) = ([("request", from_json(spec))], Interrupt::after(EVALUATION));
         let mut failed = Vec::new();

@@ -6,14 +6,14 @@ use serde_json::{Map, Value, json};
 use crate::auth::attributes::{Attributes, Decision, Requirement};
 use crate::contract::UserInfo;
 
-/// A version of the review.
+/// A SubjectAccessReview version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version {
     V1,
     V1Beta1,
 }
 
-/// What the webhook says.
+/// The status in the webhook's response.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Status {
@@ -35,7 +35,7 @@ impl Version {
         }
     }
 
-    /// The whole of a review.
+    /// Wraps a spec in a complete review.
     pub(super) fn review(self, spec: &Value) -> Value {
         let (mut spec, version) = (spec.clone(), if self == Self::V1 { "v1" } else { "v1beta1" });
         if self == Self::V1Beta1
@@ -70,7 +70,7 @@ impl Status {
     }
 }
 
-/// The question. Expressions see `all` fields, others those that say something.
+/// The review's spec. With `all`, for expressions, it includes empty fields; otherwise they are omitted.
 pub(super) fn spec(user: &UserInfo, attributes: &Attributes<'_>, all: bool) -> Value {
     let mut spec = texts(&[("user", user.name.as_str()), ("uid", user.uid.as_str())], all);
     if all || !user.groups.is_empty() {

@@ -14,7 +14,7 @@ use crate::auth::testing::Objects;
 use crate::contract::{Context, Reader, RequestInfo};
 use crate::webhooks::testing::Loopback;
 
-/// A webhook at this server, which is not waited for long, and the chain of it alone.
+/// A chain of one webhook at this server, with a short timeout.
 fn authorizer(server: &Loopback, change: impl FnOnce(&mut Hook)) -> Authorizer {
     let reader: Arc<dyn Reader> = Objects::of(Vec::new());
     let mut hook = Hook {
@@ -71,7 +71,7 @@ async fn answers_count_for_a_while_and_failures_are_tried_again() {
     }
 }
 
-/// What is sent is upstream's to the letter.
+/// The request body matches upstream's exactly.
 #[tokio::test]
 async fn a_question_is_a_review() {
     let answer = json!({"apiVersion": "authorization.k8s.io/v1beta1", "status": {"allowed": false, "denied": true, "reason": "no"}});
@@ -108,7 +108,7 @@ async fn silence_means_what_is_configured() {
     }
 }
 
-/// Code that can't wait gets one answer after the other.
+/// Synchronous code gets one decision at a time.
 #[tokio::test]
 async fn work_is_done_again_until_all_is_answered() {
     let server = Loopback::start(|review| {
@@ -116,7 +116,7 @@ async fn work_is_done_again_until_all_is_answered() {
         (200, json!({"status": {"allowed": verb != "delete"}}))
     })
     .await;
-    // Not even what is not remembered is asked twice.
+    // Even an uncached decision is requested only once.
     let authorizer = authorizer(&server, |hook| {
         (hook.cache_authorized_requests, hook.cache_unauthorized_requests) = (false, false);
     });

@@ -13,11 +13,11 @@ use super::CHECK;
 use crate::contract::{Context, Objects, Stored};
 use crate::controllers::ensure::unless_gone;
 
-/// How soon it looks again while objects are left; doubled up to the longest pause.
+/// The initial delay between checks while objects remain. It doubles up to the maximum.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// The end of one definition.
+/// Finalizes one CRD.
 pub(super) struct Finalizer {
     objects: Arc<dyn Objects>,
     definitions: Arc<Kind>,
@@ -25,7 +25,7 @@ pub(super) struct Finalizer {
     uid: String,
 }
 
-/// How far it is.
+/// The progress of finalization.
 enum Progress {
     Deleting,
     Failed(String),
@@ -37,7 +37,7 @@ impl Finalizer {
         Self { objects, definitions, name: meta::name(definition).to_owned(), uid: meta::uid(definition).to_owned() }
     }
 
-    /// Works until it is dropped, which it is when the definition no longer waits for it.
+    /// Runs until dropped, which happens when the CRD no longer needs finalizing.
     pub(super) async fn run(self) {
         let mut pause = FIRST_PAUSE;
         loop {
@@ -66,7 +66,7 @@ impl Finalizer {
         if left.is_empty() {
             return Ok(Progress::Done { reason: "InstanceDeletionCompleted", message: "removed all instances" });
         }
-        // Another replica may have finished before the list was made, and these be the objects of a new definition.
+        // Another replica may have finished before the list was taken, and these objects may belong to a new CRD.
         self.definition().await?;
         Ok(match self.delete(&defined.stored, &left).await {
             Ok(()) => Progress::Deleting,
@@ -74,7 +74,7 @@ impl Finalizer {
         })
     }
 
-    /// The first failure is reported after all were tried.
+    /// Tries all deletions, then reports the first failure.
     async fn delete(&self, kind: &Arc<Kind>, objects: &[Arc<Stored>]) -> Result<(), Status> {
         let mut outcome = Ok(());
         for object in objects.iter().filter(|object| object.glance().deletion_timestamp.is_none()) {
@@ -85,7 +85,7 @@ impl Finalizer {
         outcome
     }
 
-    /// Writes the condition; the last one takes the finalizer away.
+    /// Writes the condition. The final one also removes the finalizer.
     async fn report(&self, progress: &Progress) -> Result<(), Status> {
         let (terminating, reason, message) = match progress {
             Progress::Deleting => (true, "InstanceDeletionInProgress", "CustomResource deletion is in progress"),
@@ -104,13 +104,13 @@ impl Finalizer {
         self.objects.update(&context, &self.definitions, "", &self.name, "status", &mut change).await.map(drop)
     }
 
-    /// The definition as it is now.
+    /// Returns the current CRD.
     async fn definition(&self) -> Result<Value, Status> {
         let definition = self.objects.get(&self.definitions, "", &self.name).await?.value();
         self.check_uid(&definition).map(|()| definition)
     }
 
-    /// If another has its name, the definition is gone.
+    /// The CRD is gone if another one has its name.
     fn check_uid(&self, definition: &Value) -> Result<(), Status> {
         if meta::uid(definition) == self.uid {
             return Ok(());

@@ -23,24 +23,24 @@ use finalizer::Finalizer;
 
 const CHECK: &str = "poststarthook/start-apiextensions-controllers";
 
-/// The duty.
+/// The controller that maintains CRDs.
 pub(crate) struct Definitions {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
-    /// The edition of the definitions at which nothing was left to do.
+    /// The CRD edition at the last run that had nothing to do.
     done: AtomicU64,
-    /// A task for each terminating definition, by its uid: one that is slow or stuck holds up nothing else.
+    /// One task per terminating CRD, by uid, so that a slow or stuck one blocks nothing else.
     finalizers: Mutex<HashMap<String, AbortOnDropHandle<()>>>,
 }
 
 impl Definitions {
-    /// Keeps definitions up.
+    /// Creates the controller.
     pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
         let kind = around.kind("apiextensions.k8s.io", "customresourcedefinitions")?;
         Ok(Self { objects: around.objects.clone(), kind, done: AtomicU64::new(u64::MAX), finalizers: Mutex::default() })
     }
 
-    /// Has a finalizer run for each definition that waits for one, and for no other.
+    /// Runs a finalizer task for exactly those CRDs that need one.
     fn finalize(&self, all: &[Value]) {
         let mut running = self.finalizers.lock();
         let mut before = std::mem::take(&mut *running);
@@ -54,8 +54,8 @@ impl Definitions {
         }
     }
 
-    /// Brings the status of one of `all` up to date, there and in the store. Those behind it find its names taken even if the
-    /// write fails: it may have happened all the same.
+    /// Updates the status of one CRD, in `all` and in the store. Later CRDs see its names as taken even if the write
+    /// fails, since it may still have committed.
     async fn settle(&self, all: &mut [Value], index: usize) -> Result<(), Status> {
         let context = Context::internal(CHECK);
         let now = time::format(context.now);
@@ -99,7 +99,7 @@ impl BootstrapController for Definitions {
         if self.done.load(Ordering::Relaxed) == edition {
             return Ok(());
         }
-        // Who asked first gets a name, so that a replica that has not seen the second yet decides alike.
+        // The oldest CRD gets a name, so that a replica that has not seen the newer one yet decides the same way.
         let mut stored = reader.list(&self.kind, None);
         stored.sort_by_key(|stored| stored.revision);
         let mut all: Vec<Value> = stored.iter().map(|stored| stored.value()).collect();

@@ -16,7 +16,7 @@ use trireme_machinery::schema::{Schema, Shape, TypeId};
 
 pub(crate) use strict_errors::in_order;
 
-/// A value whose maps know their order. A key may stand twice.
+/// A value whose maps preserve order and may have duplicate keys.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Text {
     /// Anything but a map or a list.
@@ -30,7 +30,7 @@ pub(crate) enum Text {
 // === impl Text ===
 
 impl Text {
-    /// Reads a text. None where it nests deeper than anything that a client wants to see the order of.
+    /// Parses a text. Returns `None` if it is nested too deeply for its order to matter to a client.
     pub(crate) fn read(text: &[u8]) -> Option<Self> {
         serde_json::from_slice(text).ok()
     }
@@ -57,7 +57,7 @@ impl Text {
         }
     }
 
-    /// As Go's encoder writes it, without blanks.
+    /// Serializes compactly, as Go's encoder does.
     pub(crate) fn json(&self) -> String {
         let mut out = String::new();
         self.write(&mut out);
@@ -109,7 +109,7 @@ fn listed(schema: &Schema, ty: TypeId) -> Option<TypeId> {
     })
 }
 
-/// The fields of an object, as they are declared.
+/// The fields of an object, in declaration order.
 fn declared(schema: &Schema, ty: TypeId) -> Vec<&str> {
     let object = shapes(schema, ty).into_iter().find_map(|ty| match schema.shape(ty) {
         Shape::Object(object) => Some(object),
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(Text::read("[".repeat(100_000).as_bytes()), None);
     }
 
-    /// The order of k8s.io/api's structures.
+    /// The order of k8s.io/api's structs.
     #[test]
     fn fields_stand_as_they_are_declared() {
         let kind = Registry::builtin().by_kind("autoscaling", "v1", "HorizontalPodAutoscaler").unwrap();

@@ -5,11 +5,11 @@ use trireme_machinery::patch::json::unescape;
 
 use super::Text;
 
-/// How many bytes the operations of a JSON patch may work on, each counted as the whole text.
+/// The work limit of a JSON patch in bytes. Each operation counts as the size of the whole text.
 const MAX_WORK: usize = 8 << 20;
 
 impl Text {
-    /// The text with a merge patch merged in.
+    /// Applies a merge patch to the text.
     pub(crate) fn merged(mut self, patch: Text) -> Self {
         if let (Self::Map(own), Self::Map(patch)) = (&mut self, patch) {
             merge(own, patch);
@@ -17,8 +17,8 @@ impl Text {
         self
     }
 
-    /// The text after the operations of a JSON patch; None if that is too much work. What bounds the patch of an object does
-    /// not bound this: a text keeps, and copies, the values of keys that stand twice.
+    /// Applies the operations of a JSON patch, or returns `None` if they exceed the work limit. The limits on patching
+    /// an object do not suffice here, because a text keeps and copies the values of duplicate keys.
     pub(crate) fn patched(mut self, operations: &Text) -> Option<Self> {
         self.enter();
         let Self::List(operations) = operations else { return Some(self) };
@@ -30,7 +30,7 @@ impl Text {
         Some(self)
     }
 
-    /// About the bytes that it takes.
+    /// The approximate size in bytes.
     fn size(&self) -> usize {
         let within = match self {
             Self::Scalar(value) => value.as_str().map_or(0, str::len),
@@ -52,7 +52,7 @@ impl Text {
             "replace" => self.set(path()?, operation.get("value").cloned().unwrap_or(NULL), false),
             "remove" => self.take(path()?).map(drop),
             "test" => {
-                // To compare, everything is entered.
+                // A comparison enters every nested map.
                 let tested = if path()?.is_empty() { self } else { self.at(path()?)? };
                 tested.enter_all();
                 Some(())
@@ -69,7 +69,7 @@ impl Text {
         }
     }
 
-    /// What lies under a path.
+    /// Returns the value at a path.
     fn at(&mut self, path: &str) -> Option<&mut Self> {
         let (place, step) = self.holder(path)?;
         match place {
@@ -91,7 +91,7 @@ impl Text {
         }
     }
 
-    /// Puts a value under a path; in a list before what is there if it `inserts`.
+    /// Sets the value at a path. In a list, `inserts` puts it before the existing item.
     fn set(&mut self, path: &str, value: Self, inserts: bool) -> Option<()> {
         let (place, step) = self.holder(path)?;
         match place {
@@ -107,7 +107,7 @@ impl Text {
         Some(())
     }
 
-    /// What holds what a path names, and the path's last step. Everything on the way is entered.
+    /// Returns the container of a path's target, and the path's last segment. Enters everything along the path.
     fn holder(&mut self, path: &str) -> Option<(&mut Self, String)> {
         let (above, last) = path.rsplit_once('/')?;
         let mut place = self;
@@ -126,7 +126,7 @@ impl Text {
         Some((place, unescape(last)))
     }
 
-    /// A map that is entered is a map of Go's from then on: sorted, each key once.
+    /// Entering a map turns it into a Go map: sorted, with unique keys.
     fn enter(&mut self) {
         if let Self::Map(entries) = self {
             enter(entries);
@@ -142,7 +142,7 @@ impl Text {
         }
     }
 
-    /// What a merge patch adds keeps no nulls.
+    /// Removes nulls from the values that a merge patch adds.
     fn prune(&mut self) {
         match self {
             Self::Map(entries) => {
@@ -177,7 +177,7 @@ impl Text {
 const NULL: Text = Text::Scalar(Value::Null);
 
 fn enter(entries: &mut Vec<(String, Text)>) {
-    // Of a key that stands twice the last counts.
+    // For a duplicate key, the last value wins.
     entries.reverse();
     entries.sort_by(|(a, _), (b, _)| a.cmp(b));
     entries.dedup_by(|(a, _), (b, _)| a == b);
@@ -203,7 +203,7 @@ fn merge(own: &mut Vec<(String, Text)>, mut patch: Vec<(String, Text)>) {
         }
         match (at.map(|at| &mut own[at].1), value) {
             (Some(Text::Map(own)), Text::Map(patch)) => merge(own, patch),
-            // What takes the place of a map is left as it was written.
+            // A value that replaces a map is left as written.
             (Some(place @ Text::Map(_)), other) => *place = other,
             (_, other) => {
                 value = other;
@@ -214,7 +214,7 @@ fn merge(own: &mut Vec<(String, Text)>, mut patch: Vec<(String, Text)>) {
     }
 }
 
-/// An index below `length`; negative ones count from the end.
+/// Parses an index below `length`. Negative ones count from the end.
 fn index(length: usize, step: &str) -> Option<usize> {
     let number: i64 = step.parse().ok()?;
     let at = if number < 0 { number + i64::try_from(length).ok()? } else { number };
@@ -232,7 +232,7 @@ mod tests {
     const OBJECT: &str =
         r#"{"kind":"K","apiVersion":"v1","m":{"z":1,"a":{"y":1,"b":2}},"l":[{"d":1,"c":{"q":1,"p":2}}]}"#;
 
-    /// What evanphx/json-patch v4, which upstream patches with, makes of the same.
+    /// The results of evanphx/json-patch v4, which upstream uses, for the same input.
     #[test]
     fn a_merge_sorts_what_it_enters() {
         let merged = |patch: &str| read(OBJECT).merged(read(patch)).json();

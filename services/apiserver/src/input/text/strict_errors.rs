@@ -8,18 +8,19 @@ use super::Text;
 
 const UNKNOWN: &str = "unknown field ";
 const DUPLICATE: &str = "duplicate field ";
-/// A longer path is not looked for, and its complaint comes last: it would be spelled anew for every field below it.
+/// A longer path is not searched for, and its error is listed last. The path would otherwise be rebuilt for every field
+/// below it.
 const LONGEST_PATH: usize = 512;
 
-/// Where a path stands in a text.
+/// The position of a path in a text.
 #[derive(Default)]
 struct Position {
     first: Option<usize>,
     again: Option<usize>,
 }
 
-/// Complaints about a text as a decoder makes them that reads on and on: where they stand, and none about what lies in
-/// a field that it does not know.
+/// Orders strict decoding errors as a streaming decoder reports them: by position, and omitting those inside an unknown
+/// field.
 pub(crate) fn in_order(text: &[u8], duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
     if duplicates.len() + unknown.len() < 2 {
         return duplicates.into_iter().chain(unknown).collect();
@@ -52,7 +53,7 @@ impl Text {
         all
     }
 
-    /// Notes where the paths of `places` stand, which are quoted as in complaints.
+    /// Records the positions of the paths in `places`, which are quoted as in error messages.
     fn walk(&self, path: &mut String, at: &mut usize, places: &mut HashMap<&str, Position>) {
         let length = path.len();
         match self {
@@ -83,12 +84,12 @@ impl Text {
     }
 }
 
-/// The path of a complaint, in its quotes.
+/// The path in an error message, with its quotes.
 fn quoted(complaint: &str) -> Option<&str> {
     complaint.strip_prefix(UNKNOWN).or_else(|| complaint.strip_prefix(DUPLICATE))
 }
 
-/// The path that a complaint quotes.
+/// The path that an error message quotes.
 fn path<'a>(complaint: &'a str, what: &str) -> Option<&'a str> {
     complaint.strip_prefix(what)?.strip_prefix('"')?.strip_suffix('"')
 }
@@ -102,7 +103,7 @@ mod tests {
         in_order(text.as_bytes(), said(DUPLICATE, duplicates), said(UNKNOWN, unknown))
     }
 
-    /// As sigs.k8s.io/json tells them.
+    /// Matches the order of sigs.k8s.io/json.
     #[test]
     fn complaints_stand_as_their_fields_do() {
         let text = r#"{"z":1,"spec":{"y":1,"l":[{"b":1},{"b":1,"a":2}],"n":1,"n":2},"a":{"q":1,"q":1}}"#;

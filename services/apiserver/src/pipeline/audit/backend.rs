@@ -11,27 +11,27 @@ use tokio_util::sync::CancellationToken;
 use super::queue::{Bucket, Queue};
 use crate::config::{BackendOptions, Mode};
 
-/// So many events are written at once, and may wait to be written while requests wait for them.
+/// The maximum number of events written at once, and the queue capacity when requests block on their events.
 const AT_ONCE: usize = 4096;
-/// What tells that the objects of an event are missing.
+/// The annotation that marks an event whose objects were omitted.
 const TRUNCATED: &str = "audit.k8s.io/truncated";
 
-/// Where they go.
+/// Where events are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Destination {
     Log,
     Webhook,
 }
 
-/// An event on its way.
+/// A queued event.
 #[derive(Debug)]
 pub(super) struct Item {
     pub(super) text: Vec<u8>,
-    /// Who waits to hear whether it is recorded.
+    /// Notifies the waiting request whether the event was recorded.
     pub(super) done: Option<oneshot::Sender<bool>>,
 }
 
-/// The way in.
+/// The sending side of an audit backend.
 #[derive(Debug)]
 pub(super) struct Backend {
     place: Destination,
@@ -46,9 +46,9 @@ struct Listed<'a>(&'a Value);
 // === impl Outlet ===
 
 impl Backend {
-    /// A way out, and what comes there. It ends with `end`.
+    /// Creates a backend and the queue that receives its events. The queue closes when `end` is cancelled.
     pub(super) fn new(place: Destination, manner: &BackendOptions, end: CancellationToken) -> (Self, Queue) {
-        // The log takes all that is there; a webhook gets events one by one if they are not to come in batches.
+        // The log takes all queued events. A webhook gets them one at a time unless batching is enabled.
         let alone = if place == Destination::Log { AT_ONCE } else { 1 };
         let (buffer, most, wait) = match manner.mode {
             Mode::Batch if manner.batch > 1 => {
@@ -64,8 +64,8 @@ impl Backend {
         (outlet, Queue { items: inbox, most, wait, throttle, end })
     }
 
-    /// Hands an event on, and waits until it is recorded where that is wanted, but no longer than `until`. The answer is whether the
-    /// request may go on.
+    /// Queues an event and, in a blocking mode, waits until it is recorded or `until` passes. Returns whether the
+    /// request may proceed.
     pub(super) async fn take(&self, event: &Value, until: Instant) -> bool {
         let Some(text) = self.write(event) else { return true };
         if self.mode == Mode::Batch {
@@ -82,7 +82,7 @@ impl Backend {
         recorded || self.mode == Mode::Blocking
     }
 
-    /// Hands on an event that nobody waits for.
+    /// Queues an event without waiting for it.
     pub(super) fn leave(&self, event: &Value) {
         if let Some(text) = self.write(event) {
             self.offer(Item { text, done: None });
@@ -95,7 +95,7 @@ impl Backend {
             Err(TrySendError::Full(item)) if self.mode != Mode::Batch => item,
             Err(_) => return lost(self.place, 1),
         };
-        // Nothing is lost for want of room where others wait for theirs.
+        // In a blocking mode, a full queue must not drop the event.
         match Handle::try_current() {
             Ok(runtime) => {
                 let (items, place) = (self.items.clone(), self.place);
@@ -109,7 +109,7 @@ impl Backend {
         }
     }
 
-    /// The event as it leaves; None if it is too long for that.
+    /// Serializes the event, or returns `None` if it is too large.
     fn write(&self, event: &Value) -> Option<Vec<u8>> {
         let text = self.place.write(event);
         let Some(longest) = self.longest.filter(|longest| text.len() > *longest) else { return Some(text) };
@@ -156,12 +156,12 @@ impl Serialize for Listed<'_> {
     }
 }
 
-/// Counts events that are not recorded.
+/// Counts dropped events.
 pub(super) fn lost(place: Destination, count: usize) {
     metrics::counter!("apiserver_audit_error_total", "plugin" => place.name()).increment(count as u64);
 }
 
-/// The event without the objects that were sent and answered.
+/// Returns the event without its request and response objects.
 fn truncated(event: &Value) -> Value {
     let fields = event.as_object().into_iter().flatten();
     let fields = fields.filter(|(name, _)| !matches!(name.as_str(), "requestObject" | "responseObject"));

@@ -9,10 +9,10 @@ use crate::contract::record::{Level, Stage};
 use crate::contract::{Context, Request};
 use crate::pipeline::Answer;
 
-/// How much is told of what a client calls itself.
+/// The maximum length of the recorded user agent.
 const LONGEST_AGENT: usize = 1024;
 
-/// What is known of a request that has come.
+/// Builds the event for a received request.
 pub(super) fn received(context: &Context, request: &Request) -> Value {
     let info = &context.info;
     let at = time::format_micro(context.now);
@@ -36,7 +36,7 @@ pub(super) fn received(context: &Context, request: &Request) -> Value {
     event
 }
 
-/// The same and what became of it.
+/// Builds the event for a request and its outcome.
 pub(super) fn answered(
     context: &Context,
     request: &Request,
@@ -82,7 +82,7 @@ pub(super) fn answered(
     event
 }
 
-/// What is told of a request that goes without an answer, because its caller does. The words are upstream's.
+/// Builds the event for a request whose client disconnected before the response. The wording is upstream's.
 pub(super) fn abandoned(context: &Context, request: &Request) -> Value {
     let answer = Ok(Answer::written_elsewhere(200));
     let mut event = answered(context, request, &answer, 200, Stage::ResponseComplete);
@@ -105,7 +105,7 @@ fn uri(request: &Request) -> String {
     format!("{}?{}", request.info.path, request.query_string())
 }
 
-/// What the request is about. What the path leaves out, the body may say.
+/// The request's object reference. Parts missing from the path may come from the body.
 fn object_ref(context: &Context) -> Value {
     let info = &context.info;
     let mut object = json!({"resource": info.resource, "apiVersion": info.version});
@@ -126,7 +126,7 @@ fn object_ref(context: &Context) -> Value {
     object
 }
 
-/// A Status without its kind. Of an object that is answered only the code is told.
+/// A Status without its kind. If the response is an object, only the code is recorded.
 fn response_status(outcome: &Result<Answer, Status>, code: u16) -> Value {
     let status: &Status = match outcome {
         Err(status) => status,
@@ -143,7 +143,7 @@ fn response_status(outcome: &Result<Answer, Status>, code: u16) -> Value {
     told
 }
 
-/// What was sent: the object as it was decoded, or the patch, or the options.
+/// The request body: the decoded object, the patch or the options.
 fn request_object(context: &Context, request: &Request) -> Option<Value> {
     if let Some(object) = context.sent() {
         return Some(object);
@@ -151,12 +151,12 @@ fn request_object(context: &Context, request: &Request) -> Option<Value> {
     if request.body.is_empty() || !matches!(request.info.verb.as_str(), "patch" | "delete" | "deletecollection") {
         return None;
     }
-    // A patch that is applied may be YAML, which JSON is too, but takes longer to read.
+    // An apply patch may be YAML. JSON is valid YAML, but the JSON parser is faster.
     let parsed = codec::parse(Format::Json, &request.body).or_else(|_| codec::parse(Format::Yaml, &request.body));
     parsed.ok().map(|parsed| parsed.value)
 }
 
-/// What came back; nothing of a watch, and nothing that is no object.
+/// The response object; `None` for a watch or a response that is not an object.
 fn response_object(outcome: &Result<Answer, Status>, omit_managers: bool) -> Option<Value> {
     let mut object = match outcome {
         Err(status) => return serde_json::to_value(status).ok(),

@@ -14,7 +14,7 @@ use crate::config::Rotation;
 
 const DAY: i64 = 24 * 60 * 60;
 
-/// Where the lines go.
+/// The audit log's output.
 pub(super) enum Log {
     Output(io::Stdout),
     File { path: PathBuf, file: File, size: u64, rotation: Rotation },
@@ -23,7 +23,7 @@ pub(super) enum Log {
 // === impl Log ===
 
 impl Log {
-    /// A file, or standard output for `-`.
+    /// Opens a file, or standard output for `-`.
     pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
         if path == Path::new("-") {
             return Ok(Self::Output(io::stdout()));
@@ -32,7 +32,7 @@ impl Log {
         Ok(Self::File { path: path.to_owned(), size: file.metadata()?.len(), file, rotation })
     }
 
-    /// Writes what comes, until nothing comes any more.
+    /// Writes events until the queue closes.
     pub(super) async fn run(mut self, mut queue: Queue) {
         while let Some(batch) = queue.next().await {
             let (lines, waiting): (Vec<_>, Vec<_>) = batch.into_iter().map(|item| (item.text, item.done)).unzip();
@@ -43,7 +43,7 @@ impl Log {
             };
             let (kept, written) = match tokio::task::spawn_blocking(write).await {
                 Ok(done) => done,
-                // As if it had been here: nobody goes on without the log.
+                // Propagate the panic: the server must not continue without its audit log.
                 Err(ended) => match ended.try_into_panic() {
                     Ok(panic) => std::panic::resume_unwind(panic),
                     Err(_) => return,
@@ -55,7 +55,7 @@ impl Log {
                 tracing::error!(%error, "failed to write audit events");
             }
             for done in waiting.into_iter().flatten() {
-                // Who does not wait any more has given up.
+                // The receiver is gone if the request stopped waiting.
                 let _ = done.send(written.is_ok());
             }
         }
@@ -76,7 +76,7 @@ impl Log {
             if here > 0 && here + more > rotation.size {
                 file.write_all(&text)?;
                 text.clear();
-                // Whoever can't begin a new file goes on with this one, as long again.
+                // If rotation fails, keep writing to this file for another full size.
                 *size = 0;
                 match rotate(path, *rotation, now) {
                     Ok(new) => *file = new,
@@ -91,12 +91,12 @@ impl Log {
     }
 }
 
-/// Opens a file to go on with. What is in it is nobody else's.
+/// Opens a file for appending, accessible only to its owner.
 fn begin(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o600).open(path)
 }
 
-/// Puts the file beside, and begins a new one.
+/// Renames the file to a backup, and starts a new one.
 fn rotate(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<File> {
     let (before, behind) = around(path);
     let beside = |at| path.with_file_name(format!("{before}{}{behind}", stamp(at)));
@@ -112,7 +112,7 @@ fn rotate(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<File> {
     Ok(new)
 }
 
-/// Removes the full files that are too old or too many.
+/// Removes the backups that exceed the age or count limit.
 fn clean(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<()> {
     let (before, behind) = around(path);
     let length = stamp(now).len();
@@ -139,7 +139,7 @@ fn clean(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<()> {
     Ok(())
 }
 
-/// What stands around the time in the name of a full file.
+/// The prefix and suffix around the timestamp in a backup's name.
 fn around(path: &Path) -> (String, String) {
     let text = |part: Option<&std::ffi::OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
     let extension = text(path.extension());
@@ -147,7 +147,7 @@ fn around(path: &Path) -> (String, String) {
     (format!("{}-", text(path.file_stem())), behind)
 }
 
-/// A time in the name of a file, to the millisecond.
+/// Formats a timestamp for a file name, to the millisecond.
 fn stamp(now: Timestamp) -> String {
     time::format_micro(now).replace(':', "-").chars().take("2006-01-02T15-04-05.000".len()).collect()
 }
@@ -185,7 +185,7 @@ mod tests {
         );
         assert_eq!(fs::read(&path).unwrap(), b"end\n");
 
-        // It goes on where it was, and a long line is one for all that.
+        // A reopened log appends, and an oversized line is not split.
         let mut log = Log::open(&path, rotation).unwrap();
         log.write(&[b"much too long\n".to_vec(), b"a\n".to_vec()], second(2 * DAY)).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"a\n");

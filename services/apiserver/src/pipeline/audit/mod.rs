@@ -34,32 +34,33 @@ use crate::error::Error;
 use crate::webhooks::{Clients, Remote};
 use backend::{Backend, Destination};
 
-/// So long an answer waits for its event that is late already.
+/// The minimum time that a response waits for its event, even after the deadline.
 const LATE: Duration = Duration::from_secs(1);
 
-/// Where audit events go, and which there are.
+/// The audit policy and backends.
 pub(crate) struct Audit {
     outlets: Arc<[Backend]>,
     policy: Policy,
 }
 
-/// What is to be recorded of an answer.
+/// The audit record of a response.
 pub(super) struct Record {
     event: Value,
-    /// Whether there is an event now, and whether there is one at the answer's end.
+    /// Whether an event is recorded now, and whether one is recorded when the response ends.
     told: bool,
     ends: bool,
     outlets: Arc<[Backend]>,
-    /// The answer waits no longer for it.
+    /// When the response stops waiting for the event.
     until: Instant,
-    /// Lasts until it is recorded.
+    /// Stays open until the event is recorded.
     span: tracing::Span,
 }
 
 // === impl Audit ===
 
 impl Audit {
-    /// Everything from the flags; None if they name no place for events. Those that write run until `end`.
+    /// Sets up auditing from the flags, or returns `None` if they configure no backend. The writer tasks run until
+    /// `end`.
     pub(crate) fn open(
         args: &AuditArgs,
         clients: &Clients,
@@ -87,14 +88,14 @@ impl Audit {
         Ok((!outlets.is_empty()).then(|| Self { outlets: outlets.into(), policy }))
     }
 
-    /// How a request is recorded; nobody is known where the credentials were refused.
+    /// Returns how a request is audited. `user` is `None` if authentication failed.
     pub(super) fn terms(&self, user: Option<&UserInfo>, info: &RequestInfo) -> Terms {
         let terms = self.policy.terms(user, info);
         metrics::counter!("apiserver_audit_level_total", "level" => terms.level.name()).increment(1);
         terms
     }
 
-    /// Records that a request has come. The answer is whether it may go on.
+    /// Records that a request was received. Returns whether it may proceed.
     pub(super) async fn received(&self, context: &Context, request: &Request) -> bool {
         if !context.audit.records(Stage::RequestReceived) || !context.user.is_known() {
             return true;
@@ -102,13 +103,14 @@ impl Audit {
         send(&self.outlets, &event::received(context, request), context.deadline).await
     }
 
-    /// What records a request whose caller leaves before it is answered. What he asked for may be done for all that.
+    /// Returns a guard that records the request if its client disconnects before the response. The request may still
+    /// take effect.
     pub(super) fn abandoned(&self, context: &Context, request: &Request) -> Option<Ending> {
         let is_told = context.audit.records(Stage::ResponseComplete);
         is_told.then(|| ending(event::abandoned(context, request), self.outlets.clone()))
     }
 
-    /// What is to be recorded of an answer, if anything is.
+    /// Returns the audit record of a response, if there is one.
     pub(super) fn answered(
         &self,
         context: &Context,
@@ -118,7 +120,7 @@ impl Audit {
         span: tracing::Span,
     ) -> Option<Record> {
         let terms = context.audit;
-        // A refusal before it is known who asks is told once, and as upstream does at this stage.
+        // A rejection before the user is known is recorded once, at the same stage as upstream.
         let is_known = context.user.is_known();
         let stage = match outcome {
             Err(status) if status.message == PANICKED => Stage::Panic,
@@ -136,27 +138,27 @@ impl Audit {
     }
 }
 
-/// Records an answer. What comes back records its end, if it has one of its own.
+/// Records a response. If its end is a separate stage, the returned guard records that.
 pub(super) async fn store(record: Option<Record>) -> Option<Ending> {
     let Record { event, told, ends, outlets, until, span: _span } = record?;
-    // It is there before anybody waits: who leaves meanwhile ends the answer.
+    // Create the guard before waiting, so that a disconnect in the meantime still records the end.
     let ending = ends.then(|| ending(event.clone(), outlets.clone()));
     if told {
-        // It is too late to refuse the request.
+        // It is too late to reject the request.
         send(&outlets, &event, until).await;
     }
     ending
 }
 
-/// Hands an event to all at once: who leaves while one of them is waited for keeps it from none. The answer is whether the request
-/// may go on.
+/// Sends an event to all backends concurrently, so that a disconnect while waiting for one does not keep it from the
+/// others. Returns whether the request may proceed.
 async fn send(outlets: &[Backend], event: &Value, until: Instant) -> bool {
     metrics::counter!("apiserver_audit_event_total").increment(1);
     let taken: Vec<_> = outlets.iter().map(|outlet| outlet.take(event, until)).collect();
     join_all(taken).await.into_iter().all(|goes_on| goes_on)
 }
 
-/// Records an event as one of the end, which is when this is dropped.
+/// Returns a guard that records the event as the end of the response when it is dropped.
 fn ending(mut event: Value, outlets: Arc<[Backend]>) -> Ending {
     Ending::new(move || {
         event["stage"] = json!(Stage::ResponseComplete.name());

@@ -16,7 +16,7 @@ use crate::error::Error;
 
 const VERSION: &str = "audit.k8s.io/v1";
 const KIND: &str = "Policy";
-/// What a policy, a rule of it, and the resources of a rule may say.
+/// The known fields of a policy, of a rule, and of a rule's resources.
 const FIELDS: [&str; 6] = ["apiVersion", "kind", "metadata", "rules", "omitStages", "omitManagedFields"];
 const RULE_FIELDS: [&str; 9] = [
     "level",
@@ -31,7 +31,7 @@ const RULE_FIELDS: [&str; 9] = [
 ];
 const RESOURCE_FIELDS: [&str; 3] = ["group", "resources", "resourceNames"];
 
-/// The rules, of which the first that fits a request counts.
+/// The audit rules. The first rule that matches a request applies.
 #[derive(Debug, Clone)]
 pub(crate) struct Policy {
     rules: Vec<(Rule, Terms)>,
@@ -71,7 +71,7 @@ struct Resources {
 // === impl Policy ===
 
 impl Default for Policy {
-    /// All requests at the level Metadata, when they are answered.
+    /// Records all requests at the Metadata level, at response time.
     fn default() -> Self {
         let received = Stage::RequestReceived.name().to_owned();
         Self { rules: vec![(Rule::default(), Terms::new(Level::Metadata, false, &[&[received]]))] }
@@ -91,7 +91,7 @@ impl Policy {
         if (version, kind) != (VERSION, KIND) {
             return Err(format!("it is a {kind:?} of {version:?}, not a {KIND} of {VERSION}"));
         }
-        // Taken nevertheless, as upstream does.
+        // Unknown fields are tolerated, as they are upstream.
         let unknown = unknown(&document);
         if !unknown.is_empty() {
             tracing::warn!(fields = unknown.join(", "), "the audit policy has unknown fields");
@@ -114,7 +114,7 @@ impl Policy {
         Ok(Self { rules: rules.into_iter().map(terms).collect() })
     }
 
-    /// How a request is recorded, which is not at all if no rule fits. Nobody is known where the credentials were refused.
+    /// Returns how a request is audited: not at all if no rule matches. `user` is `None` if authentication failed.
     pub(crate) fn terms(&self, user: Option<&UserInfo>, info: &RequestInfo) -> Terms {
         let fits = self.rules.iter().find(|(rule, _)| rule.fits(user, info));
         fits.map(|(_, terms)| *terms).unwrap_or_default()
@@ -166,7 +166,7 @@ impl Resources {
     }
 }
 
-/// The fields that a policy does not have.
+/// Returns the unknown fields in a policy.
 fn unknown(document: &Value) -> Vec<String> {
     let mut found = Vec::new();
     let mut look = |value: &Value, known: &[&str]| {
@@ -249,7 +249,7 @@ mod tests {
         RequestInfo::parse(method, path, false, None)
     }
 
-    /// After upstream's `TestChecker`.
+    /// Based on upstream's `TestChecker`.
     #[test]
     fn a_rule_fits_as_upstreams_do() {
         let tim = UserInfo::new("tim@k8s.io", &["humans", "developers"]);

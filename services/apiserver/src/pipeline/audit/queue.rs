@@ -8,19 +8,19 @@ use tokio_util::sync::CancellationToken;
 
 use super::backend::Item;
 
-/// What comes out of an [`Backend`](super::backend::Outlet).
+/// The receiving side of a [`Backend`](super::backend::Backend).
 pub(super) struct Queue {
     pub(super) items: mpsc::Receiver<Item>,
-    /// No batch is larger.
+    /// The maximum batch size.
     pub(super) most: usize,
-    /// How long a batch may take to fill; None: what is there is one.
+    /// How long to wait for a batch to fill. With `None`, whatever is queued forms a batch.
     pub(super) wait: Option<Duration>,
     pub(super) throttle: Option<Bucket>,
-    /// Nothing more comes after that.
+    /// Closes the queue when cancelled.
     pub(super) end: CancellationToken,
 }
 
-/// Fills with time; each batch takes one unit out.
+/// A token bucket. Each batch takes one token.
 pub(super) struct Bucket {
     rate: f64,
     most: f64,
@@ -31,7 +31,7 @@ pub(super) struct Bucket {
 // === impl Queue ===
 
 impl Queue {
-    /// The next batch; None when nothing will come any more.
+    /// Returns the next batch, or `None` once the queue is closed and drained.
     pub(super) async fn next(&mut self) -> Option<Vec<Item>> {
         let mut batch = Vec::new();
         while batch.is_empty() {
@@ -46,7 +46,7 @@ impl Queue {
         Some(batch)
     }
 
-    /// Whether there may be more.
+    /// Returns whether more events may follow.
     async fn fill(&mut self, batch: &mut Vec<Item>) -> bool {
         let Some(wait) = self.wait else { return self.receive(batch, self.most).await > 0 };
         let until = Instant::now() + wait;
@@ -65,7 +65,7 @@ impl Queue {
         tokio::select! {
             taken = self.items.recv_many(batch, room) => taken,
             () = self.end.cancelled() => {
-                // What is there still leaves.
+                // Queued events are still delivered.
                 self.items.close();
                 self.items.recv_many(batch, room).await
             }
@@ -76,7 +76,7 @@ impl Queue {
 // === impl Bucket ===
 
 impl Bucket {
-    /// Full; `rate` units come a second.
+    /// Creates a full bucket that refills at `rate` tokens per second.
     pub(super) fn new(rate: f64, most: u32) -> Self {
         let most = f64::from(most);
         Self { rate, most, left: most, seen: Instant::now() }

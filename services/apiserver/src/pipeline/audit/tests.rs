@@ -39,13 +39,13 @@ async fn answers_wait_for_the_log_unless_events_may_be_lost() {
     assert!(outlet.take(&event("a"), soon()).await);
     let text = std::fs::read_to_string(&path).unwrap();
     assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), event("a"), "it is there when the answer goes out");
-    // What is there when all ends is written.
+    // Events still queued at shutdown are written.
     outlet.leave(&event("b"));
     end.cancel();
     writing.await.unwrap();
     assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 2);
 
-    // Nobody writes these: the third finds no room.
+    // Nothing drains the queue, so the third event does not fit.
     let (outlet, mut queue) = Backend::new(Destination::Log, &manner(Mode::Batch), CancellationToken::new());
     for id in ["a", "b", "c"] {
         assert!(outlet.take(&event(id), soon()).await);
@@ -65,7 +65,7 @@ async fn only_the_strict_mode_refuses_what_is_not_recorded() {
 #[tokio::test(start_paused = true)]
 async fn nobody_waits_for_ever() {
     for (mode, goes_on) in [(Mode::Blocking, true), (Mode::BlockingStrict, false)] {
-        // Nobody reads what comes there.
+        // Nothing reads the queue.
         let (outlet, _queue) = Backend::new(Destination::Webhook, &manner(mode), CancellationToken::new());
         let begun = Instant::now();
         assert_eq!(outlet.take(&event("a"), soon()).await, goes_on, "{mode:?}");
@@ -73,7 +73,7 @@ async fn nobody_waits_for_ever() {
     }
 }
 
-/// What a request leaves in the log: its stages and messages.
+/// Returns the stages and messages that a request leaves in the log.
 async fn left(
     user: UserInfo,
     serve: impl FnOnce(&Audit, Context, &Request) -> Option<Record>,
@@ -101,7 +101,7 @@ fn complete(message: &str) -> Vec<(String, String)> {
     vec![("ResponseComplete".to_owned(), message.to_owned())]
 }
 
-/// Upstream's handlers go on without their clients, and say so.
+/// Upstream's handlers continue after their client disconnects, and record that.
 #[tokio::test]
 async fn who_leaves_before_the_answer_is_recorded() {
     let alice = || UserInfo::new("alice", &[]);
@@ -118,7 +118,7 @@ async fn who_leaves_before_the_answer_is_recorded() {
     assert_eq!(stays.await, Vec::new());
 }
 
-/// Whom an issuer gives no name is somebody for all that.
+/// A user whose issuer provides no name is still authenticated.
 #[tokio::test]
 async fn who_has_no_name_is_recorded_as_others() {
     let refused = left(UserInfo::new("", &["system:authenticated"]), |audit, context, request| {
@@ -127,7 +127,7 @@ async fn who_has_no_name_is_recorded_as_others() {
     assert_eq!(refused.await, complete("no"));
 }
 
-/// After upstream's `TestTruncatingEvents`.
+/// Based on upstream's `TestTruncatingEvents`.
 #[tokio::test]
 async fn long_events_lose_their_objects() {
     let longest = Some(event("a").to_string().len());

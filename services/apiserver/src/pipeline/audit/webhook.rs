@@ -10,15 +10,15 @@ use super::backend::{Destination, Item, lost};
 use super::queue::Queue;
 use crate::webhooks::{Remote, RetryPolicy};
 
-/// How long one try may take.
+/// The timeout of one attempt.
 const ONCE: Duration = Duration::from_secs(30);
-/// How long all tries may take.
+/// The timeout of all attempts together.
 const ALL: Duration = Duration::from_secs(3600);
 
-/// So many batches are on their way at once. More wait, while there is room for them.
+/// The maximum number of batches in flight. Further events wait in the queue while it has room.
 const MOST: usize = 1024;
 
-/// Sends what comes, until nothing comes any more. A batch does not wait for the one before.
+/// Sends batches concurrently until the queue closes.
 pub(super) async fn run(remote: Remote, pause: Duration, mut queue: Queue) {
     let patience = RetryPolicy { once: ONCE, pause, always: true };
     let mut sent = JoinSet::new();
@@ -38,7 +38,7 @@ async fn send(remote: Remote, patience: RetryPolicy, batch: Vec<Item>) {
         tracing::error!(%why, events = events.len(), "failed to send audit events");
     }
     for done in waiting.into_iter().flatten() {
-        // Who does not wait any more has given up.
+        // The receiver is gone if the request stopped waiting.
         let _ = done.send(outcome.is_ok());
     }
 }

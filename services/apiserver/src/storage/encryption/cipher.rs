@@ -17,10 +17,10 @@ use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, U
 
 /// A cipher with its key.
 pub(super) trait Cipher: Send + Sync {
-    /// Seals a value for its key in the store.
+    /// Encrypts a value for its store key.
     fn seal(&self, store_key: &str, value: &[u8]) -> Option<Vec<u8>>;
 
-    /// Opens a value; None if it is damaged, or was sealed with another key.
+    /// Decrypts a value. Returns `None` if it is corrupt or was encrypted with another key.
     fn open(&self, store_key: &str, sealed: &[u8]) -> Option<Vec<u8>>;
 }
 
@@ -45,10 +45,10 @@ impl Algorithm {
         }
     }
 
-    /// The cipher with this key. The error lists the lengths that a key may have.
+    /// Creates the cipher with this key. The error lists the valid key lengths.
     pub(super) fn with_key(self, key: &[u8]) -> Result<Box<dyn Cipher>, &'static str> {
         Ok(match self {
-            // Upstream takes 24 bytes too, but `ring` has no AES-192.
+            // Upstream also accepts 24 bytes, but `ring` has no AES-192.
             Self::AesGcm => {
                 let key = UnboundKey::new(&AES_128_GCM, key).or_else(|_| UnboundKey::new(&AES_256_GCM, key));
                 Box::new(LessSafeKey::new(key.map_err(|_| "[16 32]")?))
@@ -110,13 +110,13 @@ impl Cipher for XSalsa20Poly1305 {
 mod tests {
     use super::*;
 
-    /// Opens what was sealed with a key of ones and a nonce of twos.
+    /// Decrypts a value that was encrypted with a key of ones and a nonce of twos.
     fn open(algorithm: Algorithm, key: usize, nonce: usize, text: &str) -> Vec<u8> {
         let sealed = [vec![2; nonce], hex::decode(text).unwrap()].concat();
         algorithm.with_key(&vec![1; key]).unwrap().open("/k", &sealed).unwrap()
     }
 
-    /// Made by `openssl enc -aes-128-cbc -K 0101… -iv 0202…` and its like.
+    /// Generated with `openssl enc -aes-128-cbc -K 0101… -iv 0202…` and similar commands.
     #[test]
     fn aescbc_opens_what_openssl_sealed() {
         assert_eq!(open(Algorithm::AesCbc, 16, 16, "d7cd3b7eef98cbade483918bf2bc79f1"), b"{}");
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(open(Algorithm::AesCbc, 32, 16, "8da0eac1f2334f91b18dca674fa95c26"), b"{}");
     }
 
-    /// The vector of `TestSecretBox` in Go's `nacl/secretbox`, which upstream seals with.
+    /// The vector of `TestSecretBox` in Go's `nacl/secretbox`, which upstream uses.
     #[test]
     fn secretbox_opens_what_nacl_sealed() {
         let text = "8442bc313f4626f1359e3b50122b6ce6fe66ddfe7d39d14e637eb4fd5b45beadab55198df6ab5368\

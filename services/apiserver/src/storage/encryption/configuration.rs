@@ -16,7 +16,7 @@ use super::{Encryption, Provider, wildcards};
 use crate::document;
 use crate::storage::kms::Kms;
 
-/// What stands in a message in place of a secret.
+/// Replaces a secret in messages.
 const REDACTED: &str = "REDACTED";
 
 #[derive(Default, Deserialize)]
@@ -32,7 +32,7 @@ struct Rule {
     providers: Vec<Choice>,
 }
 
-/// A provider: exactly one of these.
+/// A provider. Exactly one field must be set.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Choice {
@@ -70,18 +70,18 @@ struct Plugin {
     cachesize: Option<i32>,
 }
 
-/// What a configuration has said so far, and what was wrong with it.
+/// The configuration parsed so far, and its errors.
 #[derive(Default)]
 struct Builder {
     sealing: Encryption,
     errors: ErrorList,
 }
 
-/// What a configuration says, or all that is wrong with it.
+/// Parses a configuration, or returns all of its errors.
 pub(super) fn parse(text: &[u8]) -> Result<Encryption, String> {
     let Configuration { resources: rules } =
         document::strict(text, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])
-            // Its name before 1.13, which upstream still takes.
+            // The kind's name before 1.13, which upstream still accepts.
             .or_else(|why| document::strict(text, "EncryptionConfig", &["v1"]).map_err(|_| why))?;
     let (mut builder, at) = (Builder::default(), Path::new("resources"));
     builder.at_least_one(&rules, &at);
@@ -104,7 +104,7 @@ impl Builder {
         self.at_least_one(&rule.providers, &at);
         let choices = rule.providers.iter().enumerate();
         let providers: Vec<_> = choices.flat_map(|(index, choice)| self.providers(choice, &at.index(index))).collect();
-        // A resource that several rules name has the providers of them all.
+        // A resource listed in several rules gets the providers of all of them.
         for resource in resources {
             self.sealing.resources.entry(resource).or_default().extend(providers.iter().cloned());
         }
@@ -133,7 +133,7 @@ impl Builder {
         resources
     }
 
-    /// One for each key.
+    /// Returns one provider per key.
     fn providers(&mut self, choice: &Choice, at: &Path) -> Vec<Provider> {
         let why = match (&choice.aesgcm, &choice.aescbc, &choice.secretbox, &choice.kms, &choice.identity) {
             (Some(keys), None, None, None, None) => return self.keys(Algorithm::AesGcm, keys, at),
@@ -166,7 +166,7 @@ impl Builder {
                 return None;
             }
         }
-        // Go's decoder passes over line breaks.
+        // Go's decoder skips line breaks.
         let cipher = match STANDARD.decode(secret.replace(['\r', '\n'], "")) {
             Ok(secret) => algorithm.with_key(&secret).map_err(|lengths| {
                 format!("secret is not of the expected length, got {}, expected one of {lengths}", secret.len())
@@ -219,7 +219,7 @@ fn resource(name: &str) -> GroupResource {
     GroupResource::new(group, resource)
 }
 
-/// Why a name would seal nothing, though it looks as if it did.
+/// Returns why a plausible-looking name would encrypt nothing.
 fn misnamed(name: &str, resource: &GroupResource) -> Option<&'static str> {
     Some(match (name, resource.group.as_str()) {
         _ if name.chars().any(char::is_uppercase) => "resource name should not contain capital letters",

@@ -21,24 +21,24 @@ use super::kms::Kms;
 use crate::error::{Error, ValueError};
 use cipher::Cipher;
 
-/// What every sealed value begins with.
+/// The prefix of every encrypted value.
 pub(super) const SEALED: &[u8] = b"k8s:enc:";
 
-/// Which resources are sealed, and with what.
+/// Which resources are encrypted, and with which providers.
 #[derive(Clone, Default)]
 pub(crate) struct Encryption {
     resources: HashMap<GroupResource, Vec<Provider>>,
     plugins: Vec<Arc<Kms>>,
-    /// Changes when a plugin answers that it is well.
+    /// Changes when a KMS plugin reports that it is healthy.
     answered: Arc<watch::Sender<()>>,
 }
 
-/// A value of the store in the clear.
+/// A decrypted store value.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Opened {
     /// The value.
     pub(crate) value: Bytes,
-    /// Whether it would be sealed with another key now.
+    /// Whether it would now be encrypted with another key.
     pub(crate) stale: bool,
 }
 
@@ -58,17 +58,17 @@ impl Encryption {
         configuration::parse(&text).map_err(|why| Error::File { path: path.to_owned(), why })
     }
 
-    /// The plugins that keep keys. Each wants its [`Kms::keep`] to run.
+    /// The KMS plugins. The caller must run [`Kms::keep`] for each.
     pub(crate) fn plugins(&self) -> &[Arc<Kms>] {
         &self.plugins
     }
 
-    /// Changes when a plugin answers: values that could not be read may be readable now.
+    /// Changes when a KMS plugin responds, after which unreadable values may be readable.
     pub(crate) fn answers(&self) -> watch::Receiver<()> {
         self.answered.subscribe()
     }
 
-    /// Has plugins tell the keys of these values that are not known here yet, so that [`Self::open`] finds them.
+    /// Fetches the uncached keys of these values from the KMS plugins, so that [`Self::open`] finds them.
     pub(crate) async fn learn<'v>(&self, values: impl Iterator<Item = &'v Bytes>) {
         if self.plugins.is_empty() {
             return;
@@ -82,7 +82,7 @@ impl Encryption {
         }
     }
 
-    /// Whether a value can't be opened before its plugin has told its key.
+    /// Whether decrypting a value needs a key that its KMS plugin has not provided yet.
     pub(crate) fn is_locked(&self, value: &Bytes) -> bool {
         self.plugin_of(value).is_some_and(|(kms, sealed)| !kms.knows(sealed))
     }
@@ -91,7 +91,7 @@ impl Encryption {
         self.plugins.iter().find_map(|kms| Some((kms, value.strip_prefix(kms.prefix().as_bytes())?)))
     }
 
-    /// Those of the narrowest rule for a resource.
+    /// Returns the providers of the most specific rule for a resource.
     fn providers(&self, resource: &GroupResource) -> &[Provider] {
         let named = |name: &GroupResource| self.resources.get(name);
         match named(resource).or_else(|| wildcards(resource).iter().find_map(named)) {
@@ -100,17 +100,17 @@ impl Encryption {
         }
     }
 
-    /// Seals a value for its key in the store.
+    /// Encrypts a value for its store key.
     pub(crate) fn seal(&self, resource: &GroupResource, store_key: &str, value: Bytes) -> Result<Bytes, Error> {
         if stays_plain(resource) {
             return Ok(value);
         }
-        let first = self.providers(resource).first().ok_or(ValueError::Undecryptable);
+        let first = self.providers(resource).first().ok_or(ValueError::Unencryptable);
         let sealed = first.and_then(|provider| provider.seal(store_key, value));
         sealed.map_err(|source| Error::Value { key: store_key.to_owned(), source })
     }
 
-    /// Opens a value of the store. Where there is a rule, one that is not sealed needs the provider `identity`.
+    /// Decrypts a store value. If a rule applies, an unencrypted value needs the `identity` provider.
     pub(crate) fn open(&self, resource: &GroupResource, store_key: &str, value: &Bytes) -> Result<Opened, Error> {
         if stays_plain(resource) && !value.starts_with(SEALED) {
             return Ok(Opened { value: value.clone(), stale: false });
@@ -127,13 +127,13 @@ impl Encryption {
     }
 }
 
-/// No rule seals the reservations of node ports: they are not served, so nobody could move them to a new key. Those that an
-/// earlier release has sealed are opened as any value.
+/// Node port reservations are never encrypted: they are not served, so they could not be migrated to a new key. Those
+/// encrypted by an earlier release are decrypted like any other value.
 fn stays_plain(resource: &GroupResource) -> bool {
     resource.group.is_empty() && resource.resource == "rangeallocations"
 }
 
-/// The wildcards that cover a resource, the narrower first.
+/// The wildcards that cover a resource, most specific first.
 fn wildcards(resource: &GroupResource) -> [GroupResource; 2] {
     [GroupResource::new(&*resource.group, "*"), GroupResource::new("*", "*")]
 }
@@ -145,14 +145,14 @@ impl Provider {
         match self {
             Self::Identity => Ok(value),
             Self::Key { prefix, cipher } => {
-                let sealed = cipher.seal(store_key, &value).ok_or(ValueError::Undecryptable)?;
+                let sealed = cipher.seal(store_key, &value).ok_or(ValueError::Unencryptable)?;
                 Ok([prefix.as_bytes(), &sealed].concat().into())
             }
             Self::Kms(kms) => kms.seal(store_key, &value),
         }
     }
 
-    /// None if the value is another provider's.
+    /// Returns `None` if the value belongs to another provider.
     fn open(&self, store_key: &str, value: &Bytes) -> Option<Result<Opened, ValueError>> {
         match self {
             Self::Identity => (!value.starts_with(SEALED)).then(|| Ok(Opened { value: value.clone(), stale: false })),

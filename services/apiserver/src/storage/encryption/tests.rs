@@ -11,7 +11,7 @@ fn parse(rules: &[Value]) -> Result<Encryption, String> {
     configuration::parse(text.to_string().as_bytes())
 }
 
-/// A rule that seals resources with a key of this name.
+/// A rule that encrypts resources with a key of this name.
 fn rule(resources: &[&str], key: &str) -> Value {
     json!({"resources": resources, "providers": [{"aesgcm": {"keys": [{"name": key, "secret": SECRET}]}}]})
 }

@@ -15,15 +15,15 @@ use ring::hkdf::{HKDF_SHA256, Prk};
 use trireme_machinery::names;
 use trireme_proto::kms::v2::{EncryptedDekSourceType, EncryptedObject};
 
-/// The length of a seed, and of what a key is made of beside it.
+/// The length of a seed, and of the info that a key is derived from along with it.
 pub(super) const SEED: usize = 32;
 const INFO: usize = 32;
-/// How long key ids, encrypted keys and annotations may be.
+/// The maximum lengths of key ids, encrypted keys and annotations.
 const KEY_ID: usize = 1 << 10;
 const ENCRYPTED: usize = 1 << 10;
 const ANNOTATIONS: usize = 32 << 10;
 
-/// Where the key of a value comes from: what a plugin needs to tell it.
+/// The source of a value's key: what the KMS plugin needs to decrypt it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Source {
     pub(super) seed: bool,
@@ -32,18 +32,18 @@ pub(super) struct Source {
     pub(super) annotations: BTreeMap<String, Bytes>,
 }
 
-/// What the plugin told.
+/// The key material that the plugin decrypted.
 pub(super) enum Secret {
     /// A key.
     Key(Box<LessSafeKey>),
-    /// Keys are made of it.
+    /// A seed from which keys are derived.
     Seed(Prk),
 }
 
 // === impl Source ===
 
 impl Source {
-    /// Of a sealed value, and its data.
+    /// Parses an encrypted value into its key source and data.
     pub(super) fn read(value: &[u8]) -> Result<(Self, Bytes), String> {
         let object = EncryptedObject::decode(value).map_err(|error| error.to_string())?;
         let seed = match EncryptedDekSourceType::try_from(object.encrypted_dek_source_type) {
@@ -58,7 +58,7 @@ impl Source {
         Ok((source, object.encrypted_data))
     }
 
-    /// Checked as upstream does.
+    /// Creates a source, with upstream's validation.
     pub(super) fn new(
         seed: bool,
         encrypted: Bytes,
@@ -92,7 +92,7 @@ impl Source {
         Ok(Self { seed, encrypted, key_id, annotations: annotations.into_iter().collect() })
     }
 
-    /// The value as it is stored.
+    /// Builds the value to store.
     pub(super) fn wrap(&self, data: Vec<u8>) -> Vec<u8> {
         let kind = if self.seed {
             EncryptedDekSourceType::HkdfSha256XnonceAesGcmSeed
@@ -110,7 +110,7 @@ impl Source {
     }
 }
 
-/// Whether a plugin may call a key this.
+/// Validates a plugin's key id.
 pub(super) fn check_key_id(key_id: &str) -> Result<(), String> {
     match key_id.len() {
         0 => Err("keyID is empty".to_owned()),
@@ -122,7 +122,7 @@ pub(super) fn check_key_id(key_id: &str) -> Result<(), String> {
 // === impl Secret ===
 
 impl Secret {
-    /// Of what the plugin decrypted.
+    /// Creates a secret from the plugin's plaintext.
     pub(super) fn new(seed: bool, plain: &[u8]) -> Result<Self, String> {
         if !seed {
             return key(plain)
@@ -135,7 +135,7 @@ impl Secret {
         Ok(Self::Seed(Prk::new_less_safe(HKDF_SHA256, plain)))
     }
 
-    /// Seals a value for its key in the store. None for a secret that is only read with.
+    /// Encrypts a value for its store key. Returns `None` for a secret that is only used to decrypt.
     pub(super) fn seal(&self, store_key: &str, value: &[u8]) -> Option<Vec<u8>> {
         let Self::Seed(seed) = self else { return None };
         let mut out = vec![0; INFO + NONCE_LEN];
@@ -148,7 +148,7 @@ impl Secret {
         Some(out)
     }
 
-    /// Opens what was sealed for this key in the store.
+    /// Decrypts data that was encrypted for this store key.
     pub(super) fn open(&self, store_key: &str, data: &[u8]) -> Option<Bytes> {
         match self {
             Self::Key(key) => open(key, store_key, data),
@@ -170,7 +170,7 @@ fn key(plain: &[u8]) -> Option<LessSafeKey> {
     UnboundKey::new(&AES_256_GCM, plain).ok().map(LessSafeKey::new)
 }
 
-/// The key that a seed and these bytes make.
+/// Derives a key from a seed and `info`.
 fn derive(seed: &Prk, info: &[u8]) -> Option<LessSafeKey> {
     let parts = [info];
     let key = seed.expand(&parts, &AES_256_GCM).ok()?;
@@ -197,7 +197,8 @@ mod tests {
         Source::new(true, Bytes::from("sealed"), "1".to_owned(), annotations).unwrap()
     }
 
-    /// Made by Go's crypto/hkdf and crypto/cipher out of a seed of 0 to 31, 100 to 131 beside it and a nonce of 200 to 211.
+    /// Generated with Go's crypto/hkdf and crypto/cipher from a seed of bytes 0 to 31, info of 100 to 131 and a nonce
+    /// of 200 to 211.
     #[test]
     fn values_are_sealed_as_upstream_seals_them() {
         let seed: Vec<u8> = (0..32).collect();

@@ -27,39 +27,39 @@ use uuid::Uuid;
 use crate::error::ValueError;
 use envelope::{SEED, Secret, Source};
 
-/// How often a plugin is asked that is well, and one that is not.
+/// The polling intervals for a healthy and an unhealthy plugin.
 const WELL: Duration = Duration::from_secs(20);
 const ILL: Duration = Duration::from_secs(3);
-/// How long a seed is written with after the plugin last named its key.
+/// How long a seed may be used for writes after the plugin last confirmed its key id.
 const LIFE: Duration = Duration::from_secs(180);
-/// How long a key that the plugin told is remembered.
+/// How long a decrypted key is cached.
 const MEMORY: Duration = Duration::from_secs(24 * 3600);
 
-/// A provider of an EncryptionConfiguration.
+/// A KMS provider of an EncryptionConfiguration.
 pub(crate) struct Kms {
     name: String,
     prefix: String,
     client: KeyManagementServiceClient<Channel>,
-    /// How long the plugin may take.
+    /// The timeout of plugin calls.
     patience: Duration,
     current: ArcSwapOption<Current>,
     known: Mutex<HashMap<Source, Known>>,
-    /// What is wrong with the plugin; none if it is well.
+    /// The plugin's error, or `None` if it is healthy.
     trouble: ArcSwap<Option<String>>,
-    /// Told when the plugin answered: what could not be read may be readable now.
+    /// Notified when the plugin responds, after which unreadable values may be readable.
     answered: Arc<watch::Sender<()>>,
-    /// Told when a call failed.
+    /// Notified when a call fails.
     failed: Notify,
 }
 
-/// What values are sealed with now.
+/// The key material currently used for encryption.
 struct Current {
     source: Source,
     secret: Arc<Secret>,
     until: Instant,
 }
 
-/// What the plugin said when it was asked for a key.
+/// The cached result of asking the plugin to decrypt a key.
 struct Known {
     secret: Result<Arc<Secret>, String>,
     since: Instant,
@@ -68,16 +68,17 @@ struct Known {
 /// Why a call failed.
 struct Failure {
     why: String,
-    /// Whether nobody answered.
+    /// Whether the plugin did not respond.
     silent: bool,
 }
 
 // === impl Kms ===
 
 impl Kms {
-    /// A provider of this name. The plugin need not be there yet. Whenever it answers that it is well, `answered` changes.
+    /// Creates a provider. The plugin need not be running yet. `answered` changes whenever the plugin reports that it
+    /// is healthy.
     pub(crate) fn new(name: &str, socket: PathBuf, patience: Duration, answered: Arc<watch::Sender<()>>) -> Arc<Self> {
-        // The address is never looked at, except by plugins that expect this one.
+        // The address is unused, except by plugins that expect this one.
         let channel =
             Endpoint::from_static("http://localhost").connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
                 let socket = socket.clone();
@@ -101,17 +102,17 @@ impl Kms {
         &self.name
     }
 
-    /// What the values begin with that it sealed.
+    /// The prefix of the values that it encrypted.
     pub(crate) fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// What is wrong with the plugin.
+    /// Returns the plugin's error, if it is unhealthy.
     pub(crate) fn trouble(&self) -> Result<(), String> {
         self.trouble.load().as_ref().clone().map_or(Ok(()), Err)
     }
 
-    /// Asks the plugin from time to time, for ever.
+    /// Polls the plugin forever.
     pub(crate) async fn keep(self: Arc<Self>) {
         loop {
             if self.trouble().is_ok() {
@@ -124,7 +125,7 @@ impl Kms {
         }
     }
 
-    /// Asks the plugin how it is and which key it has, and takes a new seed if that is another one.
+    /// Checks the plugin's health and key id, and generates a new seed if the key id changed.
     pub(crate) async fn check(&self) {
         let outcome =
             self.ask().await.map_err(|why| format!("kmsv2 Provider {} is not healthy, error: {why}", self.name));
@@ -140,7 +141,7 @@ impl Kms {
     }
 
     async fn ask(&self) -> Result<(), String> {
-        // From before the answer: it is the upper bound.
+        // Measured from before the response, because this is an upper bound.
         let until = Instant::now() + LIFE;
         let mut client = self.client.clone();
         let status = self.call("Status", client.status(StatusRequest {})).await?;
@@ -172,7 +173,7 @@ impl Kms {
         Ok(())
     }
 
-    /// Seals a value for its key in the store.
+    /// Encrypts a value for its store key.
     pub(crate) fn seal(&self, store_key: &str, value: &[u8]) -> Result<Bytes, ValueError> {
         let Some(current) = self.current.load_full() else {
             let why = self.trouble().err().unwrap_or_default();
@@ -182,12 +183,12 @@ impl Kms {
             let why = self.trouble().err().unwrap_or_default();
             return Err(ValueError::Kms(format!("encryptedDEKSource expired: {why}")));
         }
-        let data = current.secret.seal(store_key, value).ok_or(ValueError::Undecryptable)?;
+        let data = current.secret.seal(store_key, value).ok_or(ValueError::Unencryptable)?;
         Ok([self.prefix.as_bytes(), &current.source.wrap(data)].concat().into())
     }
 
-    /// Opens what stands behind its prefix, and says whether it is stale: sealed with a former key of the plugin, or without a
-    /// seed.
+    /// Decrypts a value (without its prefix), and returns whether it is stale: encrypted with an earlier key of the
+    /// plugin, or without a seed.
     pub(crate) fn open(&self, store_key: &str, sealed: &[u8]) -> Result<(Bytes, bool), ValueError> {
         let (source, data) = Source::read(sealed).map_err(ValueError::Kms)?;
         let secret = self.secret(&source).ok_or(ValueError::Locked)?;
@@ -195,8 +196,8 @@ impl Kms {
         Ok((secret.open(store_key, &data).ok_or(ValueError::Sealed)?, !is_current || !source.seed))
     }
 
-    /// Has the plugin tell the key of what stands behind its prefix, if it is not known. A plugin that is known not to
-    /// answer is not asked, nor is one that refused this key just now.
+    /// Asks the plugin for the key of a value (without its prefix), unless it is cached. Skips the call if the plugin
+    /// is known to be unresponsive, or has just rejected this key.
     pub(crate) async fn learn(&self, sealed: &[u8]) -> Result<(), String> {
         let (source, _) = Source::read(sealed)?;
         if let Some(said) = self.known.lock().get(&source).filter(|known| known.is_fresh()) {
@@ -212,7 +213,7 @@ impl Kms {
         let mut client = self.client.clone();
         let answer = match self.call("Decrypt", client.decrypt(request)).await {
             Err(Failure { why, silent: true }) => {
-                // The next value that needs it does not wait as long: it is asked first whether it is well.
+                // Spare the next value this timeout: the plugin must pass a health check first.
                 self.trouble.store(Arc::new(Some(why.clone())));
                 self.failed.notify_one();
                 return Err(why);
@@ -225,7 +226,7 @@ impl Kms {
         outcome
     }
 
-    /// Whether the key is known of what stands behind its prefix. What can't be read at all has none.
+    /// Whether the key of a value (without its prefix) is cached. A malformed value has no key.
     pub(crate) fn knows(&self, sealed: &[u8]) -> bool {
         Source::read(sealed).map_or(true, |(source, _)| self.secret(&source).is_some())
     }
@@ -268,7 +269,7 @@ impl Kms {
 // === impl Known ===
 
 impl Known {
-    /// Whether the plugin need not be asked again. A refusal may be over soon.
+    /// Whether the cached result is still valid. A rejection may be temporary.
     fn is_fresh(&self) -> bool {
         self.since.elapsed() < if self.secret.is_ok() { MEMORY } else { ILL }
     }

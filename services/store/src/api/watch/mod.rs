@@ -16,7 +16,7 @@ use trireme_proto::etcdserverpb::{WatchRequest, WatchResponse};
 
 use super::Api;
 
-/// Responses that wait for the client before its stream stands still.
+/// The number of responses buffered before the stream blocks on the client.
 const OUT: usize = 16;
 
 #[tonic::async_trait]

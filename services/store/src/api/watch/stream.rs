@@ -15,13 +15,13 @@ use crate::error::Error;
 use crate::mvcc::Change;
 use crate::raft::{Applied, View};
 
-/// Revisions and bytes that go into one response.
+/// The maximum revisions and bytes per response.
 const BATCH_REVISIONS: usize = 1000;
 const BATCH_BYTES: usize = 1 << 20;
-/// In a response: no watch.
+/// The watch ID of a response that belongs to no watch.
 const NO_WATCH: i64 = -1;
 
-/// The client has gone.
+/// The client disconnected.
 struct Gone;
 
 type Sent<T = ()> = Result<T, Gone>;
@@ -32,7 +32,7 @@ pub(super) struct WatchStream {
     out: mpsc::Sender<Result<WatchResponse, Status>>,
     views: watch::Receiver<Arc<View>>,
     recent: broadcast::Receiver<Arc<Applied>>,
-    /// All watches were shown everything up to this revision.
+    /// All watches have received everything up to this revision.
     position: i64,
     watchers: BTreeMap<i64, Watcher>,
     next_id: i64,
@@ -41,13 +41,13 @@ pub(super) struct WatchStream {
 impl WatchStream {
     pub(super) fn new(api: Api, out: mpsc::Sender<Result<WatchResponse, Status>>) -> Self {
         let outlet = api.node.outlet();
-        // Subscribed before the view is taken: no revision can fall between the two.
+        // Subscribe before taking the view, so that no revision is missed in between.
         let (recent, views) = (outlet.recent.subscribe(), outlet.views.clone());
         let position = views.borrow().state.revision;
         Self { api, out, views, recent, position, watchers: BTreeMap::new(), next_id: 0 }
     }
 
-    /// Runs until the client goes or the store ends.
+    /// Runs until the client disconnects or the store shuts down.
     pub(super) async fn run(mut self, mut requests: Streaming<WatchRequest>) {
         metrics::gauge!("etcd_debugging_mvcc_watch_stream_total").increment(1.0);
         let _ = self.serve(&mut requests).await;
@@ -65,7 +65,7 @@ impl WatchStream {
             tokio::select! {
                 request = requests.message(), if open => match request {
                     Ok(Some(request)) => self.take(request).await?,
-                    // The client says no more, but may still listen.
+                    // The client half-closed the stream and may still be reading.
                     Ok(None) => open = false,
                     Err(_) => return Ok(()),
                 },
@@ -147,7 +147,7 @@ impl WatchStream {
         self.send(WatchResponse { watch_id: id, canceled: true, ..self.response(view.state.revision) }).await
     }
 
-    /// Shows all watches what is new up to the newest view; answers that view.
+    /// Sends all watches their events up to the latest view, and returns that view.
     async fn advance(&mut self) -> Sent<Arc<View>> {
         let view = self.views.borrow_and_update().clone();
         let mut batch = Batch::default();
@@ -161,7 +161,7 @@ impl WatchStream {
                     }
                 }
                 Err(TryRecvError::Closed) => return Err(Gone),
-                // Missed some: they are in the view.
+                // Some revisions were missed; read them from the view.
                 Ok(_) | Err(TryRecvError::Lagged(_) | TryRecvError::Empty) => {
                     self.show_all(&batch.take()).await?;
                     self.catch_up(&view).await?;
@@ -187,7 +187,7 @@ impl WatchStream {
         self.show_all(&batch.take()).await
     }
 
-    /// What some watches wait for is compacted: they end. The others go on where the changes begin.
+    /// Cancels the watches whose next revision was compacted. The others resume at the oldest available change.
     async fn give_up(&mut self, view: &View) -> Sent {
         let first = view.state.first_logged();
         self.position = first - 1;
@@ -254,7 +254,7 @@ fn compacted(id: i64, response: WatchResponse, revision: i64) -> WatchResponse {
     WatchResponse { watch_id: id, canceled: true, compact_revision: revision, ..response }
 }
 
-/// Whole revisions, gathered until they are worth a response.
+/// Complete revisions, collected until they fill a response.
 #[derive(Default)]
 struct Batch {
     revisions: Vec<Revision>,
@@ -262,7 +262,7 @@ struct Batch {
 }
 
 impl Batch {
-    /// Adds one; answers whether it is enough.
+    /// Adds a revision. Returns whether the batch is full.
     fn add(&mut self, revision: i64, changes: &Arc<[Change]>) -> bool {
         self.bytes += changes.iter().map(|c| c.version.size()).sum::<usize>();
         self.revisions.push((revision, changes.clone()));

@@ -9,13 +9,13 @@ use trireme_proto::mvccpb::Event;
 
 use crate::mvcc::{Bounds, Change};
 
-/// Size at which a response is cut into fragments, for watches that take them.
+/// The size at which a response is fragmented, for watches that allow it.
 const FRAGMENT: usize = 2 << 20;
 
-/// A watch that is open.
+/// An open watch.
 pub(super) struct Watcher {
     bounds: Bounds,
-    /// The first revision it wants.
+    /// The first revision to send.
     pub(super) from: i64,
     puts: bool,
     deletes: bool,
@@ -27,9 +27,9 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Reads a request. Nothing if its range is empty.
+    /// Creates a watch from a request. Returns `None` if its range is empty.
     pub(super) fn new(request: &WatchCreateRequest, from: i64) -> Option<Self> {
-        // An empty key stands for the first one there can be.
+        // An empty key means the smallest possible key.
         let key = if request.key.is_empty() { bytes::Bytes::from_static(&[0]) } else { request.key.clone() };
         let bounds = Bounds::new(key, &request.range_end);
         let without = |filter: FilterType| request.filters.contains(&(filter as i32));
@@ -45,7 +45,7 @@ impl Watcher {
         })
     }
 
-    /// What it sees of some revisions. Of `stripped` and before it no previous versions are known.
+    /// Returns this watch's events in `revisions`. Previous versions are unavailable at or before `stripped`.
     pub(super) fn events(&self, revisions: &[(i64, Arc<[Change]>)], stripped: i64) -> Vec<Event> {
         let wanted = revisions.iter().filter(|(revision, _)| *revision >= self.from);
         let wanted = wanted.flat_map(|(revision, changes)| changes.iter().map(move |change| (*revision, change)));
@@ -61,7 +61,7 @@ impl Watcher {
     }
 }
 
-/// Cuts a response into parts that are below the size of a fragment where that is possible.
+/// Splits a response into fragments, each below the size limit where possible.
 pub(super) fn fragments(mut response: WatchResponse) -> Vec<WatchResponse> {
     if response.encoded_len() < FRAGMENT {
         return vec![response];

@@ -9,14 +9,14 @@ use super::super::snapshot_store::Damaged;
 use super::super::types::{Entry, LogId, Vote, entry_from_proto, log_id_from_proto, vote_from_proto};
 use crate::error::{Error, Result};
 
-/// What the log holds, in memory.
+/// The log's contents in memory.
 #[derive(Debug, Default)]
 pub(in crate::raft) struct Contents {
     pub(in crate::raft) vote: Option<Vote>,
     pub(in crate::raft) committed: Option<LogId>,
     pub(in crate::raft) purged: Option<LogId>,
     pub(in crate::raft) entries: VecDeque<Entry>,
-    /// While it is read: entries that were purged, but are still there, are wanted too.
+    /// Whether to also load purged entries that are still on disk.
     pub(super) with_purged: bool,
 }
 
@@ -47,7 +47,7 @@ impl Contents {
         }
         for entry in frame.entries {
             let entry = entry_from_proto(entry)?;
-            // What the first entry follows is known only at the end: files before this one may have gone since.
+            // The first entry's predecessor is known only at the end, since earlier files may have been deleted.
             if let Some(last) = self.entries.back()
                 && entry.log_id.index != last.log_id.index + 1
             {
@@ -82,8 +82,8 @@ impl Contents {
         only_purges && purge > self.last().max(snapshot) && intact && self.purged <= snapshot && !self.with_purged
     }
 
-    /// Goes on from an older snapshot, or from nothing, since those after it are damaged. What they held has to be in the
-    /// entries up to the very last, whose term tells that it is the same: this member may have said that it has all that.
+    /// Recovers from an older snapshot, or from none, because the later ones are damaged. The log must hold all their
+    /// entries, including the last one with a matching term, since this member may have acknowledged them.
     pub(super) fn stand_in(&mut self, snapshot: Option<LogId>, damaged: &[Damaged]) -> Result<()> {
         let Some(newest) = damaged.first() else { return Ok(()) };
         let begins = snapshot.map_or(0, |id| id.index + 1);
@@ -96,7 +96,7 @@ impl Contents {
             let Some(last) = ids.find(|id| (id.index, id.leader_id.term) == lost.last) else {
                 return Err(lost.refused(format!("it does not hold entry {} of term {}", lost.last.0, lost.last.1)));
             };
-            // Only what was committed gets into a snapshot.
+            // Snapshots contain only committed entries.
             self.committed = self.committed.max(Some(last));
         }
         self.purged = None;

@@ -41,8 +41,8 @@ pub(super) fn create_file(dir: &Path, number: u64, state: &pb::LogFrame) -> Resu
     Ok((file, bytes.len() as u64))
 }
 
-/// Whether a file is begun: its head and its first frame are there, or were and are damaged. One whose beginning never
-/// reached the disk holds nothing yet; nothing that was acknowledged can lie behind it.
+/// Whether a file was initialized: its header and first frame were written, even if they are now damaged. If they never
+/// reached the disk, the file cannot hold acknowledged entries.
 pub(super) fn is_begun(path: &Path, number: u64) -> Result<bool> {
     let bytes = std::fs::read(path)?;
     let head = file_head(number);
@@ -57,7 +57,7 @@ pub(super) fn is_begun(path: &Path, number: u64) -> Result<bool> {
         || has_sound(&bytes, FILE_HEAD + 1))
 }
 
-/// Whether a sound frame begins at `from` or behind it.
+/// Whether a valid frame starts at or after `from`.
 fn has_sound(bytes: &[u8], from: usize) -> bool {
     (from..bytes.len()).any(|at| decode_frame(&bytes[at..]).is_some())
 }

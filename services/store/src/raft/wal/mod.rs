@@ -25,7 +25,7 @@ use super::types::{LogId, log_id_to_proto, vote_to_proto};
 use crate::data_dir::make_dir;
 use crate::error::{Error, Result};
 
-/// A file past this size is followed by a new one.
+/// The size at which the log is rotated.
 const FILE_SIZE: u64 = 16 << 20;
 
 struct OldFile {
@@ -48,13 +48,13 @@ pub(super) struct Wal {
 }
 
 impl Wal {
-    /// Opens the log of a folder, or begins one. Together with the newest snapshot, which goes up to `snapshot`, it has to
-    /// hold everything, what snapshots held that are damaged too: one of the two that is lost is refused.
+    /// Opens or creates the log in a directory. The log and the latest snapshot, which covers up to `snapshot`, must
+    /// together hold everything, including the contents of damaged snapshots. Fails if either was lost.
     pub(super) fn open(dir: &Path, snapshot: Option<LogId>, damaged: &[Damaged]) -> Result<(Self, Contents)> {
         make_dir(dir).map_err(|e| Error::file(dir, e))?;
         let mut contents = Contents { with_purged: !damaged.is_empty(), ..Contents::default() };
         let mut numbers = file_numbers(dir)?;
-        // Only what was not begun is left out, and removed when all else is known to be sound.
+        // Only an uninitialized file is skipped. It is removed once everything else is known to be valid.
         let last = numbers.last().copied();
         let not_begun = match last {
             Some(last) if !is_begun(&path_of(dir, last), last)? => numbers.pop(),
@@ -144,7 +144,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Remembers how far commits got, to be written with the next frame.
+    /// Records the commit index, to be written with the next frame.
     pub(super) fn note_committed(&mut self, committed: Option<pb::LogId>) {
         self.pending_committed = committed.or(self.pending_committed);
     }

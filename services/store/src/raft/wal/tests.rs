@@ -56,7 +56,7 @@ fn a_file_cut_off_while_it_began_is_begun_again() {
     }
 }
 
-/// A file that was begun and is damaged at its beginning holds what was acknowledged: it is refused, and stays.
+/// An initialized file with a damaged start holds acknowledged entries, so opening fails and the file remains.
 #[test]
 fn damage_at_the_beginning_of_the_last_file_is_refused_and_nothing_is_removed() {
     let dir = tempfile::tempdir().unwrap();
@@ -86,7 +86,7 @@ fn what_is_left_of_a_file_that_was_not_begun_stays_until_the_rest_is_known_to_be
     for left in [&[][..], &[0; 600], b"trireme-w"] {
         std::fs::write(&begun, left).unwrap();
         let error = Wal::open(dir.path(), Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), 9)), &[]);
-        // Nothing is wrong but that file 2 is missing, which is not asked of what was not begun.
+        // The only fault is that file 2 is missing, which is not checked for an uninitialized file.
         assert!(error.is_ok() && !begun.exists());
     }
     std::fs::write(&begun, []).unwrap();
@@ -171,7 +171,7 @@ fn a_last_write_that_is_all_there_but_wrong_is_refused() {
         let error = open(dir.path()).err().unwrap_or_else(|| panic!("byte {flipped} is missed"));
         assert!(error.to_string().contains("damaged"), "{error}");
     }
-    // A sector that never reached the disk is a cut-off write, whatever came after it.
+    // An unwritten sector means a torn write, whatever follows it.
     let mut unwritten = bytes.clone();
     let sector = (at / SECTOR + 1) * SECTOR;
     assert!(sector + SECTOR < bytes.len());
@@ -188,7 +188,7 @@ fn a_log_or_a_snapshot_that_is_lost_is_noticed() {
     for _ in 0..2 {
         assert!(refused(snapshot(7)).contains("the log is missing, but there is a snapshot up to entry 7"));
     }
-    // So is one that was emptied.
+    // The same applies to an emptied file.
     std::fs::write(path_of(dir.path(), 1), []).unwrap();
     assert!(refused(snapshot(7)).contains("the log is missing"));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
@@ -215,7 +215,7 @@ fn the_log_stands_in_for_a_damaged_snapshot_that_it_covers() {
     let (_, contents) = Wal::open(dir.path(), snapshot(8), &[]).unwrap();
     assert_eq!(indexes(&contents), [7, 8, 9], "with the snapshot, what it holds is not read");
 
-    // From an older one, and from nothing. Both may be tried again before there is a new snapshot.
+    // Recover from an older snapshot and from none. Both can be repeated until there is a new snapshot.
     for _ in 0..2 {
         let (_, contents) = Wal::open(dir.path(), snapshot(3), &[damaged(dir.path(), (8, 1))]).unwrap();
         assert_eq!(indexes(&contents), [4, 5, 6, 7, 8, 9]);
@@ -226,7 +226,7 @@ fn the_log_stands_in_for_a_damaged_snapshot_that_it_covers() {
         assert_eq!((contents.purged, contents.committed), (None, snapshot(8)));
     }
 
-    // An entry of another leader's, or one that never came, is not what the snapshot held.
+    // An entry from another term, or a missing one, does not match the snapshot.
     for last in [(8, 2), (10, 1)] {
         let error = Wal::open(dir.path(), None, &[damaged(dir.path(), last)]).err().unwrap().to_string();
         assert!(error.contains("cannot be made again from the log: it does not hold entry"), "{error}");
@@ -242,7 +242,7 @@ fn a_damaged_snapshot_that_the_log_does_not_reach_is_refused() {
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&mut frame(0..=2)).unwrap();
     wal.write(&mut pb::LogFrame { purged: entry(5).log_id, ..Default::default() }).unwrap();
-    // A leader's snapshot was installed over what was here.
+    // A leader's snapshot replaced the local log.
     wal.write(&mut frame(6..=9)).unwrap();
     let error = refused();
     assert!(error.contains("it does not reach back to entry 0; restore the data directory"), "{error}");

@@ -1,4 +1,4 @@
-//! Validates claims, those of an ephemeral volume among them.
+//! Validates claims, including those of ephemeral volumes.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
@@ -26,7 +26,7 @@ pub(super) fn ephemeral(source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>,
 
 const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
-/// Of access modes.
+/// Validates access modes.
 pub(crate) fn access_modes(spec: &Node<'_>, why: &str, errors: &mut ErrorList) {
     spec.required_as("accessModes", why, errors);
     let modes: Vec<&str> = spec.list("accessModes").iter().map(Node::text).collect();
@@ -40,7 +40,7 @@ pub(crate) fn access_modes(spec: &Node<'_>, why: &str, errors: &mut ErrorList) {
     }
 }
 
-/// Of the spec of a claim.
+/// Validates a claim's spec.
 pub(crate) fn claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
     access_modes(spec, "at least 1 access mode is required", errors);
     spec.selector("selector", errors);

@@ -27,7 +27,7 @@ pub(super) fn iscsi(source: &Node<'_>, no_prefix: &str, errors: &mut ErrorList) 
     }
 }
 
-/// What is wrong with the name of an iSCSI node.
+/// Validates an iSCSI node name.
 fn qualified_name<'a>(name: &str, no_prefix: &'a str) -> Option<&'a str> {
     static NAME: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let iqn = r"iqn\.[0-9]{4}-[0-9]{2}\.[[:alnum:].-]+:[^,;*&$|\s]+";

@@ -26,7 +26,7 @@ use projected::{downward_file, keys_to_paths, projections};
 use storage::shared;
 use types::{ONE_TYPE, TYPES};
 
-/// Answers the volumes that are valid, by name.
+/// Validates the volumes and returns the valid ones by name.
 pub(super) fn validate<'a>(spec: &Node<'a>, pod: Option<&str>, errors: &mut ErrorList) -> HashMap<&'a str, &'a Value> {
     let volumes = spec.list("volumes");
     let pod = pod.filter(|name| !name.is_empty());
@@ -57,7 +57,7 @@ pub(super) fn validate<'a>(spec: &Node<'a>, pod: Option<&str>, errors: &mut Erro
     valid
 }
 
-/// Of the sources of a Pod's volume, of which it has one.
+/// Validates a Pod volume's sources, of which there must be exactly one.
 fn sources(volume: &Node<'_>, pod: Option<&str>) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut found = false;

@@ -9,7 +9,7 @@ use trireme_machinery::path::Path;
 use crate::check::Node;
 use crate::core::pod_spec::paths::local_path;
 
-/// What items have in a field.
+/// The values of one field across the items.
 fn texts<'a>(items: &[Node<'a>], key: &str) -> HashSet<&'a str> {
     items.iter().map(|item| item.str(key)).collect()
 }

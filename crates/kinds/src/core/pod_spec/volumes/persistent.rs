@@ -9,7 +9,7 @@ use super::types::{ONE_TYPE, TYPES};
 use crate::check::Node;
 use crate::core::pod_spec::paths::no_backsteps;
 
-/// The order in which its sources are looked at, which is not that of a Pod's.
+/// The order in which sources are checked, which differs from a Pod's.
 const ORDER: [&str; 22] = [
     "hostPath",
     "gcePersistentDisk",
@@ -35,7 +35,7 @@ const ORDER: [&str; 22] = [
     "csi",
 ];
 
-/// Of the sources of a PersistentVolume, of which it has one. `name` is the volume's.
+/// Validates a PersistentVolume's sources, of which there must be exactly one. `name` is the volume's name.
 pub(crate) fn persistent_sources(spec: &Node<'_>, name: &str, has_affinity: bool, errors: &mut ErrorList) {
     let mut found = false;
     for &(key, said, too_many) in ORDER.iter().filter_map(|key| TYPES.iter().find(|ty| ty.0 == *key)) {

@@ -1,4 +1,4 @@
-//! Validates the sources that a Pod's volume and a PersistentVolume have alike.
+//! Validates the sources common to Pod volumes and PersistentVolumes.
 
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
@@ -6,7 +6,7 @@ use trireme_machinery::names;
 use crate::check::Node;
 use crate::core::pod_spec::paths::no_backsteps;
 
-/// Sources that a Pod's volume and a PersistentVolume have alike.
+/// Validates a source common to Pod volumes and PersistentVolumes.
 pub(super) fn shared(key: &str, source: &Node<'_>, errors: &mut ErrorList) {
     let mut all = |keys: &[&str]| {
         for key in keys {

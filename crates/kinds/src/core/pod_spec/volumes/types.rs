@@ -1,10 +1,9 @@
 //! The types of volumes.
 
-/// Why there is one too many.
+/// The message for more than one volume type.
 pub(super) const ONE_TYPE: &str = "may not specify more than 1 volume type";
 
-/// The types of volumes in the order in which they are looked at; where the errors of one stand; and its own name when it
-/// is one too many.
+/// The volume types in validation order, each with the path of its errors and its name when it is an extra type.
 pub(super) const TYPES: [(&str, &str, &str); 30] = [
     ("hostPath", "hostPath", "hostPath"),
     ("gitRepo", "gitRepo", "gitRepo"),

@@ -22,7 +22,7 @@ fn kind(group: &str, plural: &str) -> Arc<Kind> {
     Registry::builtin().by_resource(group, "v1", plural).unwrap()
 }
 
-/// What plugins judge with, where there are these objects and the namespace `a`.
+/// An evaluator over these objects and the namespace `a`.
 fn judging(mut objects: Vec<Value>) -> PolicyEvaluator {
     objects
         .push(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a", "labels": {"env": "test"}}}));
@@ -33,7 +33,7 @@ fn judging(mut objects: Vec<Value>) -> PolicyEvaluator {
     PolicyEvaluator { objects: behind as Arc<dyn Objects>, matcher, converter, authorizer }
 }
 
-/// A policy that means every write, and its binding; `spec` and `bound` say more of them.
+/// A policy that matches every write, and its binding. `spec` and `bound` add fields to them.
 fn policy(sort: &str, name: &str, spec: Value, bound: Value) -> [Value; 2] {
     let object = |kind: String, mut own: Value, more: Value| {
         own.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());

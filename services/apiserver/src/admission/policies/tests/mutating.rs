@@ -25,7 +25,7 @@ fn patch(expression: &str) -> Value {
     json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}})
 }
 
-/// What an object becomes by these mutations.
+/// Applies these mutations to an object.
 async fn mutated(object: &Value, mutations: &[Value]) -> Result<Value, Status> {
     let plugin = plugin(policy("Mutating", "p", json!({"mutations": mutations}), json!({})).to_vec());
     let mut write = Write::by_admin(object.clone());
@@ -33,14 +33,14 @@ async fn mutated(object: &Value, mutations: &[Value]) -> Result<Value, Status> {
     Ok(write.object)
 }
 
-/// Why there is none.
+/// The error message of a mutation that fails.
 async fn refused(object: &Value, mutation: Value) -> String {
     let message = mutated(object, &[mutation]).await.unwrap_err().message;
     let by = "policy 'p' with binding 'p' denied request: ";
     message.strip_prefix(by).map(str::to_owned).unwrap_or(message)
 }
 
-/// As an API server has it: decoded and defaulted.
+/// A Deployment as the API server sees it: decoded and defaulted.
 fn deployment() -> Value {
     let object = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web", "namespace": "a", "labels": {"x": "1"}},
@@ -169,7 +169,7 @@ async fn a_refusal_names_every_policy_that_fails() {
     assert_eq!(causes.iter().map(|cause| &*cause.message).collect::<Vec<_>>(), [told("a"), told("c")]);
 }
 
-/// After upstream's `TestDispatcher`: the first sees what the second did only if it asks for it.
+/// Based on upstream's `TestDispatcher`: the first policy sees the second's change only if it requests reinvocation.
 #[tokio::test]
 async fn policies_are_asked_again_if_they_want_to() {
     let add = |name: &str, expression: &str, again: &str| {

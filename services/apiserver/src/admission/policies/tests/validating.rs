@@ -7,7 +7,7 @@ use crate::admission::policies::validating::ValidatingAdmissionPolicy;
 use crate::admission::testing::Write;
 use crate::contract::Context;
 
-/// What one policy makes of a write, and what the request was told beside.
+/// One policy's result for a write, and the request context with its warnings and annotations.
 async fn judge_with(more: Vec<Value>, spec: Value, bound: Value, object: Value) -> (Result<(), Status>, Context) {
     let mut objects = more;
     objects.extend(policy("Validating", "p", spec, bound));
@@ -21,7 +21,7 @@ async fn judge_with(more: Vec<Value>, spec: Value, bound: Value, object: Value) 
     (judged, write.context)
 }
 
-/// The message of the refusal, without what it begins with.
+/// The denial message without its prefix.
 async fn refusal(spec: Value) -> Option<String> {
     let (judged, _) = judge_with(vec![], spec, json!({}), map("x", json!({"n": "1"}))).await;
     let refused = judged.err()?;
@@ -29,7 +29,7 @@ async fn refusal(spec: Value) -> Option<String> {
     Some(refused.message.strip_prefix(by).unwrap_or(&refused.message).to_owned())
 }
 
-/// Words and codes as recorded of Kubernetes 1.37.
+/// Messages and codes as recorded from Kubernetes 1.37.
 #[tokio::test]
 async fn a_refusal_has_its_reason_and_its_words() {
     let judge = async |validation: Value| {
@@ -81,7 +81,7 @@ async fn errors_refuse_unless_the_policy_may_fail() {
         spec["failurePolicy"] = json!("Ignore");
         assert_eq!(refusal(spec.clone()).await, None, "{spec}");
     }
-    // What does not hold refuses all the same.
+    // A validation that evaluates to false still denies.
     let spec = json!({"validations": [{"expression": wrong}, {"expression": "1 > 2"}], "failurePolicy": "Ignore"});
     assert_eq!(refusal(spec).await.unwrap(), "failed expression: 1 > 2");
     let spec =
@@ -108,7 +108,7 @@ async fn the_binding_decides_what_becomes_of_a_no() {
     assert_eq!(context.annotations(), annotations);
 }
 
-/// What of `CollectParams` a client can see.
+/// The client-visible behavior of `CollectParams`.
 #[tokio::test]
 async fn parameters_come_by_name_or_selector() {
     let limits = |name: &str, most: &str| {
