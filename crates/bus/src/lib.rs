@@ -4,8 +4,8 @@
 //! so nothing here blocks, retries or buffers for a message.
 //!
 //! - [`Bus`] is the transport: core NATS on the subject `watch.<cluster id>`, or an in-process channel.
-//! - A store member's [`Publisher`] takes one [`BusMessage`] per revision into a bounded queue, which drops when full.
-//!   While the member leads, it also publishes the latest revision every 250 ms.
+//! - The store's leader publishes one [`BusMessage`] per revision, and its [`Head`] every 250 ms. A [`Publisher`] does
+//!   both from a bounded queue that drops when full, for callers that cannot wait.
 //! - An API server's [`Subscriber`] yields [`Hint`]s.
 //! - [`sequence::Sequence`] decides whether to deliver a message, drop it, or read a gap from the store.
 //!

@@ -1,4 +1,4 @@
-//! The publisher, used by the store.
+//! Publishing: directly on a [`Bus`], or through the queue of a [`Publisher`].
 
 use std::time::Duration;
 
@@ -59,37 +59,45 @@ async fn run(bus: Bus, heads: impl HeadSource, mut waiting: mpsc::Receiver<(BusM
             // Heads first: under load they must not wait for the queue.
             biased;
             _ = tick.tick() => if let Some(head) = heads() {
-                let cluster_id = head.cluster_id;
-                // A dropped head is followed by another.
-                let _ = bus.send(cluster_id, Wire::new(head.into(), Kind::Head, None)).await;
+                bus.publish_head(head).await;
             },
             next = waiting.recv() => match next {
-                Some((message, parent)) => publish(&bus, message, parent).await,
+                Some((message, parent)) => bus.publish(message, parent).await,
                 None => return,
             },
         }
     }
 }
 
-async fn publish(bus: &Bus, message: BusMessage, parent: Option<TraceParent>) {
-    // Writes without a trace (leases, mostly) get no span of their own.
-    let span = parent.map(|parent| {
-        span("bus.publish")
-            .kind(SpanKind::Producer)
-            .parent(Parent::Remote(parent))
-            .attribute("messaging.system", "nats")
-            .attribute(REVISION, message.revision)
-            .start()
-    });
-    let cluster_id = message.cluster_id;
-    let parent = span.as_ref().and_then(|span| span.trace_parent());
-    let wire = Wire::new(message, Kind::Revision, parent);
-    if bus.send(cluster_id, wire).await.is_err() {
-        metrics::counter!("trireme_bus_dropped_total", "reason" => "disconnected").increment(1);
-        if let Some(span) = span {
-            span.fail("the bus is disconnected");
+impl Bus {
+    /// Publishes the leader's position. It is dropped if the bus is disconnected, since another one follows.
+    pub async fn publish_head(&self, head: Head) {
+        let cluster_id = head.cluster_id;
+        let _ = self.send(cluster_id, Wire::new(head.into(), Kind::Head, None)).await;
+    }
+
+    /// Publishes a revision, as a child of `parent` (the span that applied it). It is dropped if the bus is
+    /// disconnected, and subscribers detect the gap. Unlike a [`Publisher`], this waits for a congested connection.
+    pub async fn publish(&self, message: BusMessage, parent: Option<TraceParent>) {
+        // Writes without a trace (leases, mostly) get no span of their own.
+        let span = parent.map(|parent| {
+            span("bus.publish")
+                .kind(SpanKind::Producer)
+                .parent(Parent::Remote(parent))
+                .attribute("messaging.system", "nats")
+                .attribute(REVISION, message.revision)
+                .start()
+        });
+        let cluster_id = message.cluster_id;
+        let parent = span.as_ref().and_then(|span| span.trace_parent());
+        let wire = Wire::new(message, Kind::Revision, parent);
+        if self.send(cluster_id, wire).await.is_err() {
+            metrics::counter!("trireme_bus_dropped_total", "reason" => "disconnected").increment(1);
+            if let Some(span) = span {
+                span.fail("the bus is disconnected");
+            }
+        } else {
+            metrics::counter!("trireme_bus_published_total").increment(1);
         }
-    } else {
-        metrics::counter!("trireme_bus_published_total").increment(1);
     }
 }

@@ -34,13 +34,13 @@ pub struct Config {
     /// URLs at which other members reach this one.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
     pub initial_advertise_peer_urls: Vec<Url>,
-    /// Members of a new cluster, as comma-separated name=url pairs.
+    /// Members of the cluster to start or join, as comma-separated name=url pairs.
     #[arg(long)]
     pub initial_cluster: Option<String>,
     /// Distinguishes clusters that start with the same members.
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
-    /// Ignored: the members of a cluster are fixed.
+    /// `new` bootstraps a cluster. `existing` joins a running one, after `etcdctl member add`.
     #[arg(long, default_value = "new", value_parser = ["new", "existing"])]
     pub initial_cluster_state: String,
     /// Serving certificate for clients.
@@ -138,7 +138,7 @@ fn id_of(parts: &[&str]) -> u64 {
 }
 
 /// Formats a URL for IDs and records, without the trailing slash that parsing adds.
-fn text(url: &Url) -> String {
+pub(crate) fn url_text(url: &Url) -> String {
     url.as_str().trim_end_matches('/').to_owned()
 }
 
@@ -146,6 +146,11 @@ impl Config {
     /// The number of entries between snapshots. Zero means the default, as in etcd.
     pub(crate) fn snapshot_entries(&self) -> usize {
         if self.snapshot_count == 0 { SNAPSHOT_COUNT } else { self.snapshot_count }
+    }
+
+    /// Whether this member belongs to a cluster that was bootstrapped without these flags.
+    pub(crate) fn joins_existing(&self) -> bool {
+        self.initial_cluster_state == "existing"
     }
 
     /// The data directory.
@@ -157,7 +162,7 @@ impl Config {
     pub(crate) fn client_urls(&self) -> Vec<String> {
         let urls =
             if self.advertise_client_urls.is_empty() { &self.listen_client_urls } else { &self.advertise_client_urls };
-        urls.iter().map(text).collect()
+        urls.iter().map(url_text).collect()
     }
 
     /// The quota in bytes.
@@ -175,7 +180,7 @@ impl Config {
         let mut named: BTreeMap<String, Vec<String>> = BTreeMap::new();
         match &self.initial_cluster {
             None => {
-                named.insert(self.name.clone(), self.initial_advertise_peer_urls.iter().map(text).collect());
+                named.insert(self.name.clone(), self.initial_advertise_peer_urls.iter().map(url_text).collect());
             }
             Some(list) => {
                 for part in list.split(',').filter(|p| !p.is_empty()) {
@@ -183,7 +188,7 @@ impl Config {
                         .split_once('=')
                         .ok_or_else(|| Error::Config(format!("--initial-cluster: {part}: not name=url")))?;
                     let url = Url::parse(url).map_err(|e| Error::Config(format!("--initial-cluster: {url}: {e}")))?;
-                    named.entry(name.to_owned()).or_default().push(text(&url));
+                    named.entry(name.to_owned()).or_default().push(url_text(&url));
                 }
             }
         }
@@ -198,7 +203,7 @@ impl Config {
             if name == self.name {
                 me = Some(id);
             }
-            let member = Member { name: name.clone(), peer_urls, client_urls: Vec::new() };
+            let member = Member { name: name.clone(), peer_urls, ..Member::default() };
             if members.insert(id, member).is_some() {
                 return Err(Error::Config(format!("--initial-cluster: {name} has another member's URL")));
             }

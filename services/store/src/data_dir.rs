@@ -1,40 +1,57 @@
 //! The data directory: its identity and its lock.
 //!
 //! ```text
-//! member   format and identity, written once
-//! lock     held while a process runs
-//! wal/     the log
-//! snap/    snapshots
+//! member        format and identity, written once
+//! lock          held while a process runs
+//! wal/          the log
+//! snap/         snapshots
+//! joining       present until a member that started empty may vote
+//! restore.seed  data from a backup, present until the first start
 //! ```
 //!
 //! It contains every object, so as in etcd its directories have mode 0700 and its files 0600.
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
-use std::io::Write;
+use std::io::{BufWriter, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 
 const FORMAT: u32 = 1;
+const MEMBER: &str = "member";
+/// The marker file of a member that may not vote yet.
+pub(crate) const JOINING: &str = "joining";
+/// The file that a restore writes.
+pub(crate) const SEED: &str = "restore.seed";
 
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Identity {
+/// The IDs of a member and its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub cluster_id: u64,
+    pub member_id: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct MemberFile {
     format: u32,
     cluster_id: u64,
     member_id: u64,
+    /// Identifies a member whose ID does not follow from its flags. Earlier versions did not write it.
+    name: Option<String>,
 }
 
 /// A locked data directory.
 #[derive(Debug)]
 pub(crate) struct DataDir {
+    dir: PathBuf,
     _lock: File,
 }
 
 impl DataDir {
     /// Opens and locks a member's data directory, creating it if needed.
-    pub(crate) fn open(dir: &Path, cluster_id: u64, member_id: u64) -> Result<Self> {
+    pub(crate) fn open(dir: &Path) -> Result<Self> {
         make_dir(dir).map_err(|e| Error::file(dir, e))?;
         let path = dir.join("lock");
         let lock = create_own(&path).map_err(|e| Error::file(&path, e))?;
@@ -43,30 +60,43 @@ impl DataDir {
             Err(TryLockError::WouldBlock) => return Err(Error::data(dir, "another process uses this directory")),
             Err(TryLockError::Error(error)) => return Err(Error::file(&path, error)),
         }
-        let path = dir.join("member");
-        let wanted = Identity { format: FORMAT, cluster_id, member_id };
-        match std::fs::read(&path) {
-            Ok(bytes) => {
-                let found: Identity = serde_json::from_slice(&bytes).map_err(|e| Error::data(&path, e))?;
-                if found.format != FORMAT {
-                    return Err(Error::data(&path, format!("format {} is not known here", found.format)));
-                }
-                if found != wanted {
-                    let reason = "the directory belongs to another member or cluster: the flags for peer URLs, initial \
-                                  cluster and token have to stay as they were";
-                    return Err(Error::data(&path, reason));
-                }
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                if dir.join("wal").exists() || dir.join("snap").exists() {
-                    return Err(Error::data(&path, "is missing, but there is data"));
-                }
-                write_durably(dir, "member", &serde_json::to_vec(&wanted).map_err(|e| Error::data(&path, e))?)?;
-            }
-            Err(error) => return Err(Error::file(&path, error)),
-        }
         std::fs::set_permissions(dir, Permissions::from_mode(0o700)).map_err(|e| Error::file(dir, e))?;
-        Ok(Self { _lock: lock })
+        Ok(Self { dir: dir.into(), _lock: lock })
+    }
+
+    pub(crate) fn member_file(&self) -> PathBuf {
+        self.dir.join(MEMBER)
+    }
+
+    /// The recorded identity and name, or `None` before the first start.
+    pub(crate) fn identity(&self) -> Result<Option<(Identity, Option<String>)>> {
+        let path = self.member_file();
+        let file: MemberFile = match std::fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| Error::data(&path, e))?,
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(Error::file(&path, error)),
+            Err(_) if self.dir.join("wal").exists() || self.dir.join("snap").exists() => {
+                return Err(Error::data(&path, "is missing, but there is data"));
+            }
+            Err(_) => return Ok(None),
+        };
+        if file.format != FORMAT {
+            return Err(Error::data(&path, format!("format {} is not known here", file.format)));
+        }
+        Ok(Some((Identity { cluster_id: file.cluster_id, member_id: file.member_id }, file.name)))
+    }
+
+    /// Whether a restore has prepared this directory.
+    pub(crate) fn has_seed(&self) -> bool {
+        self.dir.join(SEED).exists()
+    }
+
+    /// Records the identity at the first start.
+    pub(crate) fn initialize(&self, Identity { cluster_id, member_id }: Identity, name: &str) -> Result<()> {
+        if !self.has_seed() {
+            write_durably(&self.dir, JOINING, |_| Ok(()))?;
+        }
+        let file = MemberFile { format: FORMAT, cluster_id, member_id, name: Some(name.to_owned()) };
+        write_durably(&self.dir, MEMBER, |out| Ok(serde_json::to_writer(out, &file)?))
     }
 }
 
@@ -89,14 +119,30 @@ pub(crate) fn create_own(path: &Path) -> std::io::Result<File> {
     OpenOptions::new().create(true).truncate(true).read(true).write(true).mode(0o600).open(path)
 }
 
-fn write_durably(dir: &Path, name: &str, bytes: &[u8]) -> Result<()> {
-    let scratch = dir.join(format!("{name}.tmp"));
-    let mut file = create_own(&scratch)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(scratch, dir.join(name))?;
-    File::open(dir)?.sync_all()?;
-    Ok(())
+/// Creates or replaces a file atomically and durably.
+pub(crate) fn write_durably(
+    dir: &Path,
+    name: &str,
+    contents: impl FnOnce(&mut dyn Write) -> std::io::Result<()>,
+) -> Result<()> {
+    let (temporary, path) = (dir.join(format!("{name}.tmp")), dir.join(name));
+    let write = || {
+        let mut out = BufWriter::new(create_own(&temporary)?);
+        contents(&mut out)?;
+        out.into_inner()?.sync_all()?;
+        std::fs::rename(&temporary, &path)?;
+        File::open(dir)?.sync_all()
+    };
+    write().map_err(|e| Error::file(&path, e))
+}
+
+/// Removes a file durably, if it exists.
+pub(crate) fn remove_durably(dir: &Path, name: &str) -> Result<()> {
+    let path = dir.join(name);
+    match std::fs::remove_file(&path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::file(&path, error)),
+        _ => File::open(dir).and_then(|dir| dir.sync_all()).map_err(|e| Error::file(dir, e)),
+    }
 }
 
 #[cfg(test)]
@@ -109,7 +155,7 @@ mod tests {
         let dir = above.path().join("data");
         std::fs::create_dir(&dir).unwrap();
         std::fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
-        let _held = DataDir::open(&dir, 1, 1).unwrap();
+        DataDir::open(&dir).unwrap().initialize(Identity { cluster_id: 1, member_id: 1 }, "m").unwrap();
         make_dir(&dir.join("wal")).unwrap();
         let mode = |name: &str| std::fs::metadata(dir.join(name)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(""), mode("wal"), mode("member"), mode("lock")), (0o700, 0o700, 0o600, 0o600));

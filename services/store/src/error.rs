@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tonic::{Code, Status};
+use trireme_service::actor::ActorError;
 
 /// An error's source. It is shared, since one error is returned to all waiters.
 type Source = Arc<dyn std::error::Error + Send + Sync>;
@@ -51,6 +52,24 @@ pub enum Error {
     MemberNotFound,
     #[error("etcdserver: given member URLs are invalid")]
     MemberBadUrls,
+    #[error("etcdserver: member ID already exist")]
+    MemberExists,
+    #[error("etcdserver: Peer URLs already exists")]
+    PeerUrlExists,
+    #[error("etcdserver: re-configuration failed due to not enough started members")]
+    NotEnoughStartedMembers,
+    #[error("etcdserver: can only promote a learner member")]
+    NotLearner,
+    #[error("etcdserver: can only promote a learner member which is in sync with leader")]
+    LearnerNotReady,
+    #[error("etcdserver: too many learner members in cluster")]
+    TooManyLearners,
+    #[error("etcdserver: unhealthy cluster")]
+    Unhealthy,
+    #[error("etcdserver: not capable")]
+    NotCapable,
+    #[error("etcdserver: the member has been permanently removed from the cluster")]
+    Removed,
     #[error("etcdserver: bad leader transferee")]
     BadTransferee,
     #[error("etcdserver: no leader")]
@@ -131,8 +150,8 @@ pub enum Error {
 /// The store's results.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The errors that applying a command can return, indexed by their wire number. Append only.
-const NUMBERED: [Error; 10] = [
+/// The errors that applying a command or a membership change can return, indexed by their wire number. Append only.
+const NUMBERED: [Error; 17] = [
     Error::EmptyKey,
     Error::KeyNotFound,
     Error::Compacted,
@@ -143,6 +162,13 @@ const NUMBERED: [Error; 10] = [
     Error::LeaseTtlTooLarge,
     Error::CorruptCluster,
     Error::MemberNotFound,
+    Error::MemberExists,
+    Error::PeerUrlExists,
+    Error::NotEnoughStartedMembers,
+    Error::NotLearner,
+    Error::LearnerNotReady,
+    Error::TooManyLearners,
+    Error::Unhealthy,
 ];
 
 impl Error {
@@ -203,10 +229,20 @@ impl Error {
             Error::Compacted | Error::FutureRevision | Error::LeaseTtlTooLarge => Code::OutOfRange,
             Error::NoSpace | Error::TooManyRequests | Error::MessageTooLarge(..) => Code::ResourceExhausted,
             Error::LeaseNotFound | Error::MemberNotFound => Code::NotFound,
-            Error::LeaseExists | Error::BadTransferee | Error::NotLeader | Error::ClusterMismatch => {
-                Code::FailedPrecondition
-            }
+            Error::LeaseExists
+            | Error::BadTransferee
+            | Error::NotLeader
+            | Error::ClusterMismatch
+            | Error::MemberExists
+            | Error::PeerUrlExists
+            | Error::NotEnoughStartedMembers
+            | Error::NotLearner
+            | Error::LearnerNotReady
+            | Error::TooManyLearners
+            | Error::NotCapable
+            | Error::Removed => Code::FailedPrecondition,
             Error::NoLeader
+            | Error::Unhealthy
             | Error::LeaderChanged
             | Error::Stopped
             | Error::TimedOut
@@ -248,6 +284,17 @@ impl From<io::Error> for Error {
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         Error::Member(Arc::new(status))
+    }
+}
+
+impl From<ActorError> for Error {
+    fn from(error: ActorError) -> Self {
+        match error {
+            ActorError::Stopped => Error::Stopped,
+            // Clients retry these.
+            ActorError::Full => Error::TooManyRequests,
+            ActorError::Restarted | ActorError::Restarting => Error::TimedOut,
+        }
     }
 }
 

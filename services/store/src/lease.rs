@@ -1,27 +1,29 @@
-//! The lessor, which tracks lease deadlines. Only the leader does so, on its monotonic clock. A new leader restarts every
-//! lease, so none expires early. An expiry is a command in the log.
+//! The lessor: the actor that tracks lease deadlines.
+//!
+//! Only the leader has deadlines, on its monotonic clock. They are not replicated, so a new leader and a restarted actor
+//! both give every lease its full TTL again: a lease may expire late, but never early. An expiry is a command in the log.
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
-use tokio::sync::{mpsc, oneshot};
+use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, WrapFuture as _};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use trireme_proto::raft::v1::LeaseRevoke;
 use trireme_proto::raft::v1::command::Op;
+use trireme_service::actor::{self, Address, Limits};
 
 use crate::error::{Error, Result};
+use crate::mvcc::Lease;
 use crate::raft::Node;
 
-/// The capacity of the request queue.
-pub(crate) const QUEUE: usize = 1024;
+const MAILBOX: usize = 1024;
 /// The interval between checks for expired leases.
 const TICK: Duration = Duration::from_millis(200);
 /// The delay before a revocation is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// The maximum number of revocations in flight. Many leases may expire while there is no leader, and writes must not
-/// queue behind them.
-const UNDER_WAY: usize = 32;
+/// The maximum number of revocations in flight. Many leases may expire at once, and writes must not queue behind them.
+const MAX_REVOCATIONS: u32 = 32;
 
 /// A lease's TTL, in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,13 +34,18 @@ pub(crate) struct Time {
     pub remaining: i64,
 }
 
-/// A request to the lessor.
-pub(crate) enum Ask {
-    /// Returns a lease's TTL, optionally renewing it first.
-    Time { lease: i64, renew: bool, reply: oneshot::Sender<Result<Option<Time>>> },
-    /// Returns all leases in order of expiry.
-    All { reply: oneshot::Sender<Vec<i64>> },
+/// Requests a lease's TTL, optionally renewing it first. The response is `None` for an unknown lease.
+#[derive(Message)]
+#[rtype(result = "Result<Option<Time>>")]
+pub(crate) struct TimeToLive {
+    pub lease: i64,
+    pub renew: bool,
 }
+
+/// Requests the IDs of all leases, in order of expiry.
+#[derive(Message)]
+#[rtype(result = "Vec<i64>")]
+pub(crate) struct ListLeases;
 
 struct Deadline {
     granted: u64,
@@ -48,53 +55,37 @@ struct Deadline {
     revoke_at: Option<Instant>,
 }
 
-struct Lessor {
+pub(crate) struct Lessor {
     node: Node,
     /// The term in which the deadlines are valid; `None` while another member leads.
     term: Option<u64>,
-    leases: imbl::OrdMap<i64, crate::mvcc::Lease>,
+    leases: imbl::OrdMap<i64, Lease>,
     deadlines: HashMap<i64, Deadline>,
-}
-
-/// Runs until the queue is closed.
-pub(crate) async fn run(node: Node, mut queue: mpsc::Receiver<Ask>) {
-    let mut lessor = Lessor { node, term: None, leases: Default::default(), deadlines: HashMap::new() };
-    let mut ticks = tokio::time::interval(TICK);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    let mut revocations = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            ask = queue.recv() => match ask {
-                Some(ask) => {
-                    lessor.sync();
-                    lessor.answer(ask);
-                }
-                None => return,
-            },
-            Some((revoke, result)) = revocations.next() => lessor.revoked(&revoke, result),
-            _ = ticks.tick() => lessor.sync(),
-        }
-        while revocations.len() < UNDER_WAY
-            && let Some(revoke) = lessor.next_ended()
-        {
-            let node = lessor.node.clone();
-            revocations.push(async move {
-                let result = node.propose(Op::LeaseRevoke(revoke)).await;
-                (revoke, result.map(drop))
-            });
-        }
-    }
+    /// One permit per revocation in flight. It outlives a restart, as those revocations do.
+    revocations: Arc<Semaphore>,
 }
 
 impl Lessor {
+    pub(crate) fn start(node: Node) -> Address<Self> {
+        let revocations = Arc::new(Semaphore::new(MAX_REVOCATIONS as usize));
+        let create = move || Self {
+            node: node.clone(),
+            term: None,
+            leases: imbl::OrdMap::new(),
+            deadlines: HashMap::new(),
+            revocations: revocations.clone(),
+        };
+        actor::spawn("lessor", create, Limits { mailbox: MAILBOX, ..Limits::default() })
+    }
+
     /// Catches up with changes of the state and of leadership.
     fn sync(&mut self) {
-        let standing = self.node.standing();
-        let term = standing.leads.then_some(standing.term);
+        let status = self.node.standing();
+        let term = status.leads.then_some(status.term);
         if term != self.term {
             self.term = term;
             self.deadlines.clear();
-            self.leases = Default::default();
+            self.leases = imbl::OrdMap::new();
         }
         let leases = &self.node.view().state.leases;
         if self.leases.ptr_eq(leases) {
@@ -104,7 +95,7 @@ impl Lessor {
         if term.is_none() {
             return;
         }
-        self.deadlines.retain(|id, d| leases.get(id).is_some_and(|l| l.granted == d.granted));
+        self.deadlines.retain(|id, deadline| leases.get(id).is_some_and(|lease| lease.granted == deadline.granted));
         for (id, lease) in leases {
             self.deadlines.entry(*id).or_insert_with(|| {
                 let at = Instant::now() + seconds(lease.ttl);
@@ -113,20 +104,63 @@ impl Lessor {
         }
     }
 
-    fn answer(&mut self, ask: Ask) {
-        match ask {
-            Ask::Time { lease, renew, reply } => {
-                let _ = reply.send(self.time(lease, renew));
-            }
-            Ask::All { reply } => {
-                let mut all: Vec<i64> = self.leases.keys().copied().collect();
-                all.sort_by_key(|id| (self.deadlines.get(id).map(|d| d.at), *id));
-                let _ = reply.send(all);
-            }
+    fn revoke_expired(&mut self, context: &mut Context<Self>) {
+        while let Ok(permit) = self.revocations.clone().try_acquire_owned()
+            && let Some(revoke) = self.next_expired()
+        {
+            let node = self.node.clone();
+            let proposal = tokio::spawn(async move {
+                let _permit = permit;
+                node.propose(Op::LeaseRevoke(revoke)).await.map(drop)
+            });
+            context.spawn(proposal.into_actor(self).map(move |result, lessor, context| {
+                lessor.finish_revocation(&revoke, result.unwrap_or_else(|error| Err(error.into())));
+                lessor.revoke_expired(context);
+            }));
         }
     }
 
-    fn time(&mut self, lease: i64, renew: bool) -> Result<Option<Time>> {
+    /// Returns the earliest expired lease that awaits revocation, and marks it as in flight.
+    fn next_expired(&mut self) -> Option<LeaseRevoke> {
+        let now = Instant::now();
+        let expired = self.deadlines.iter_mut().filter(|(_, deadline)| deadline.revoke_at.is_some_and(|at| at <= now));
+        let (id, deadline) = expired.min_by_key(|(_, deadline)| deadline.at)?;
+        deadline.revoke_at = None;
+        Some(LeaseRevoke { id: *id, expired: true, granted: deadline.granted })
+    }
+
+    fn finish_revocation(&mut self, revoke: &LeaseRevoke, result: Result<()>) {
+        match result {
+            Ok(()) | Err(Error::LeaseNotFound) => {}
+            Err(error) => {
+                tracing::warn!(lease = revoke.id, %error, "failed to revoke an expired lease; retrying");
+                if let Some(deadline) = self.deadlines.get_mut(&revoke.id).filter(|d| d.granted == revoke.granted) {
+                    deadline.revoke_at = Some(Instant::now() + RETRY);
+                }
+            }
+        }
+    }
+}
+
+impl Actor for Lessor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        // Wait for the previous instance's revocations, or this one could renew a lease that is about to be revoked.
+        let settled = self.revocations.clone().acquire_many_owned(MAX_REVOCATIONS);
+        context.wait(settled.into_actor(self).map(|_, _, _| ()));
+        context.run_interval(TICK, |lessor, context| {
+            lessor.sync();
+            lessor.revoke_expired(context);
+        });
+    }
+}
+
+impl Handler<TimeToLive> for Lessor {
+    type Result = Result<Option<Time>>;
+
+    fn handle(&mut self, TimeToLive { lease, renew }: TimeToLive, _: &mut Context<Self>) -> Self::Result {
+        self.sync();
         if self.term.is_none() {
             return Err(Error::NotLeader);
         }
@@ -141,31 +175,49 @@ impl Lessor {
             deadline.revoke_at = Some(deadline.at);
         }
         let remaining = deadline.at.saturating_duration_since(now).as_secs() as i64;
-        Ok(Some(Time { granted: deadline.ttl, remaining: if renew { deadline.ttl } else { remaining } }))
+        Ok(Some(Time { granted: deadline.ttl, remaining }))
     }
+}
 
-    /// Returns the earliest expired lease that awaits revocation, and marks it as in flight.
-    fn next_ended(&mut self) -> Option<LeaseRevoke> {
-        let now = Instant::now();
-        let ended = self.deadlines.iter_mut().filter(|(_, d)| d.revoke_at.is_some_and(|at| at <= now));
-        let (id, deadline) = ended.min_by_key(|(_, d)| d.at)?;
-        deadline.revoke_at = None;
-        Some(LeaseRevoke { id: *id, expired: true, granted: deadline.granted })
-    }
+impl Handler<ListLeases> for Lessor {
+    type Result = Vec<i64>;
 
-    fn revoked(&mut self, revoke: &LeaseRevoke, result: Result<()>) {
-        match result {
-            Ok(()) | Err(Error::LeaseNotFound) => {}
-            Err(error) => {
-                tracing::warn!(lease = revoke.id, %error, "failed to revoke an expired lease; retrying");
-                if let Some(deadline) = self.deadlines.get_mut(&revoke.id).filter(|d| d.granted == revoke.granted) {
-                    deadline.revoke_at = Some(Instant::now() + RETRY);
-                }
-            }
-        }
+    fn handle(&mut self, _: ListLeases, _: &mut Context<Self>) -> Vec<i64> {
+        self.sync();
+        let mut ids: Vec<i64> = self.leases.keys().copied().collect();
+        ids.sort_by_key(|id| (self.deadlines.get(id).map(|deadline| deadline.at), *id));
+        ids
     }
 }
 
 fn seconds(ttl: i64) -> Duration {
     Duration::from_secs(ttl.max(0) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use trireme_proto::etcdserverpb::LeaseGrantRequest;
+    use trireme_testkit::poll;
+
+    use super::*;
+    use crate::raft::single_member;
+
+    #[tokio::test]
+    async fn after_a_panic_leases_still_expire_and_never_early() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = single_member(dir.path()).await;
+        let granted = Instant::now();
+        for (id, ttl) in [(1, 2), (2, 600)] {
+            node.propose(Op::LeaseGrant(LeaseGrantRequest { id, ttl })).await.unwrap();
+        }
+        node.leases().await.unwrap();
+
+        node.lessor().unwrap().inject_panic().await;
+
+        poll::holds("the short lease expires", || !node.view().state.leases.contains_key(&1)).await.unwrap();
+        assert!(granted.elapsed() >= Duration::from_secs(2), "expired after {:?}", granted.elapsed());
+        assert_eq!(node.leases().await.unwrap(), [2]);
+        assert_eq!(node.lease_time(2, true).await.unwrap(), Some(Time { granted: 600, remaining: 600 }));
+        node.stop().await;
+    }
 }

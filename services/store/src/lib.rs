@@ -13,9 +13,11 @@
 //! | `store-wal` (thread) | the log files: one frame and one fsync for all waiting writes | a queue |
 //! | proposer | pending commands, which it batches into one log entry | a bounded queue; "too many requests" when full |
 //! | read index | pending reads, which share one quorum round | a bounded queue |
-//! | lessor | lease deadlines, on the leader | a bounded queue, and views |
+//! | lessor (actor) | lease deadlines, on the leader | a bounded mailbox, and views |
 //! | one per watch stream | its watches and their progress | its client's requests, views and revisions |
-//! | publisher | publishing on the bus, on the leader | revisions; its queue drops when full |
+//! | publisher (actor) | its position in the stream of revisions, and the head timer | revisions; it skips ahead when it lags |
+//! | membership | on the leader, completing membership changes | a timer |
+//! | admission | when a member that started empty may vote | the other members' reports |
 //! | snapshots | the decision to take a snapshot | the log's size |
 //!
 //! # Invariants
@@ -28,6 +30,8 @@
 #![deny(missing_docs)]
 
 mod api;
+pub mod backup;
+mod bootstrap;
 mod config;
 mod data_dir;
 mod entry;

@@ -1,128 +1,146 @@
-//! Publishes the leader's applied revisions on the bus, without ever blocking.
+//! The actor that publishes the leader's applied revisions on the bus.
+//!
+//! The state machine never waits for it. Revisions that it misses, because it lags or restarts, are not resent: each
+//! message names the previous revision and heads name the latest, so subscribers detect the gap and read it from the store.
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::broadcast::error::RecvError;
-use trireme_bus::{Bus, BusMessage, Head};
+use actix::{Actor, AsyncContext as _, Context, StreamHandler, WrapFuture as _};
+use tokio_stream::wrappers::BroadcastStream;
+use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
+use trireme_bus::{Bus, BusMessage, HEAD_EVERY, Head};
+use trireme_service::actor::{self, Address, Limits};
 use trireme_telemetry::TraceParent;
 
 use crate::raft::{Applied, Node};
 
-/// Runs until the node stops. `election` is the maximum age of the last quorum confirmation of leadership.
-pub(crate) async fn run(node: Node, bus: Bus, election: Duration) {
-    let mut recent = node.outlet().recent.subscribe();
-    let heads = node.clone();
-    let publisher = bus.publisher(move || head(&heads, election));
-    drop(bus);
-    loop {
-        match recent.recv().await {
-            Ok(applied) => {
-                let standing = node.standing();
-                if standing.leads {
-                    publisher
-                        .publish(message(&node, standing.term, &applied), TraceParent::parse(&applied.traceparent));
-                }
-            }
-            // Subscribers detect the gap and read it from the store.
-            Err(RecvError::Lagged(missed)) => {
+pub(crate) struct Publisher {
+    node: Node,
+    bus: Bus,
+    /// The maximum age of the last quorum confirmation of leadership.
+    election: Duration,
+}
+
+impl Publisher {
+    /// Publishes until the address is dropped.
+    pub(crate) fn start(node: Node, bus: Bus, election: Duration) -> Address<Self> {
+        actor::spawn("publisher", move || Self { node: node.clone(), bus: bus.clone(), election }, Limits::default())
+    }
+
+    /// Publishes the latest revision, if this member leads and a quorum confirmed that recently.
+    fn publish_head(&mut self, context: &mut Context<Self>) {
+        let status = self.node.standing();
+        if !status.leads || status.since_quorum.is_none_or(|since| since > self.election) {
+            return;
+        }
+        let view = self.node.view();
+        let head = Head {
+            cluster_id: self.node.cluster_id(),
+            incarnation: view.state.incarnation.to_string(),
+            term: status.term,
+            revision: view.state.revision,
+        };
+        let bus = self.bus.clone();
+        context.wait(async move { bus.publish_head(head).await }.into_actor(self));
+    }
+
+    fn publish_revision(&mut self, applied: &Applied, context: &mut Context<Self>) {
+        let status = self.node.standing();
+        if !status.leads {
+            return;
+        }
+        let message = BusMessage {
+            cluster_id: self.node.cluster_id(),
+            incarnation: self.node.view().state.incarnation.to_string(),
+            term: status.term,
+            revision: applied.revision,
+            previous_revision: applied.revision - 1,
+            events: applied.changes.iter().map(|change| change.to_event(false)).collect(),
+            headers_only: false,
+        };
+        let (bus, parent) = (self.bus.clone(), TraceParent::parse(&applied.traceparent));
+        // Waiting keeps revisions in order.
+        context.wait(async move { bus.publish(message, parent).await }.into_actor(self));
+    }
+}
+
+impl Actor for Publisher {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        context.add_stream(BroadcastStream::new(self.node.outlet().recent.subscribe()));
+        context.run_interval(HEAD_EVERY, Self::publish_head);
+    }
+}
+
+/// An applied revision, or the number of revisions that were missed.
+type Revision = Result<Arc<Applied>, BroadcastStreamRecvError>;
+
+impl StreamHandler<Revision> for Publisher {
+    fn handle(&mut self, revision: Revision, context: &mut Context<Self>) {
+        match revision {
+            Ok(applied) => self.publish_revision(&applied, context),
+            Err(BroadcastStreamRecvError::Lagged(missed)) => {
                 metrics::counter!("trireme_bus_dropped_total", "reason" => "store behind").increment(missed);
             }
-            Err(RecvError::Closed) => return,
         }
-    }
-}
-
-/// Returns the head if this member leads and a quorum confirmed that recently.
-fn head(node: &Node, election: Duration) -> Option<Head> {
-    let standing = node.standing();
-    if !standing.leads || standing.since_quorum.is_none_or(|since| since > election) {
-        return None;
-    }
-    let view = node.view();
-    Some(Head {
-        cluster_id: node.cluster_id(),
-        incarnation: view.state.incarnation.to_string(),
-        term: standing.term,
-        revision: view.state.revision,
-    })
-}
-
-fn message(node: &Node, term: u64, applied: &Applied) -> BusMessage {
-    BusMessage {
-        cluster_id: node.cluster_id(),
-        incarnation: node.view().state.incarnation.to_string(),
-        term,
-        revision: applied.revision,
-        previous_revision: applied.revision - 1,
-        events: applied.changes.iter().map(|change| change.to_event(false)).collect(),
-        headers_only: false,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use trireme_bus::Hint;
+    use trireme_bus::{Hint, Subscriber};
     use trireme_proto::etcdserverpb::PutRequest;
     use trireme_proto::raft::v1::command::Op;
-    use trireme_service::CancellationToken;
-    use trireme_service::tasks::Tasks;
+    use trireme_testkit::poll::TIMEOUT;
 
     use super::*;
-    use crate::raft::{Member, Settings};
+    use crate::raft::single_member;
+
+    async fn put(node: &Node) -> i64 {
+        node.propose(Op::Put(PutRequest { key: "k".into(), ..Default::default() })).await.unwrap().revision
+    }
+
+    async fn next(subscriber: &mut Subscriber) -> Hint {
+        tokio::time::timeout(TIMEOUT, subscriber.next()).await.unwrap()
+    }
+
+    async fn wait_for_head(subscriber: &mut Subscriber, revision: i64) {
+        while !matches!(next(subscriber).await, Hint::Head(head) if head.revision == revision) {}
+    }
+
+    /// Writes three revisions and checks that they are published in order.
+    async fn assert_publishes(node: &Node, subscriber: &mut Subscriber) {
+        for expected in [put(node).await, put(node).await, put(node).await] {
+            let message = loop {
+                if let Hint::Revision { message, .. } = next(subscriber).await
+                    && message.revision >= expected
+                {
+                    break message;
+                }
+            };
+            assert_eq!((message.previous_revision, message.revision), (expected - 1, expected));
+            assert_eq!(message.incarnation, node.view().state.incarnation.as_ref());
+            assert_eq!(message.events[0].kv.as_ref().map(|kv| kv.mod_revision), Some(expected));
+            assert!(message.events[0].prev_kv.is_none(), "subscribers already have the previous version");
+        }
+    }
 
     #[tokio::test]
-    async fn every_revision_is_told_with_the_one_before_it_and_heads_follow() {
+    async fn revisions_and_heads_are_published_before_and_after_a_panic() {
         let dir = tempfile::tempdir().unwrap();
-        let election = Duration::from_millis(1000);
-        let me = Member { name: "m".into(), peer_urls: vec!["http://127.0.0.1:1".into()], client_urls: Vec::new() };
-        let settings = Settings {
-            data_dir: dir.path().into(),
-            id: 5,
-            cluster_id: 9,
-            members: BTreeMap::from([(5, me.clone())]),
-            me,
-            heartbeat: Duration::from_millis(100),
-            election,
-            snapshot_entries: 50_000,
-            tls: None,
-        };
-        let shutdown = CancellationToken::new();
-        let tasks = Tasks::new(shutdown.clone());
-        let node = Node::start(settings, &tasks).await.unwrap();
-        node.initialize().await.unwrap();
-        node.read_index().await.unwrap();
+        let node = single_member(dir.path()).await;
         let bus = Bus::in_process();
-        let mut heard = bus.subscribe(9).await.unwrap();
-        let publisher = tokio::spawn(run(node.clone(), bus, election));
-        // A head shows that the publisher is listening.
-        while !matches!(heard.next().await, Hint::Head(_)) {}
-        for value in ["1", "2", "3"] {
-            let put = PutRequest { key: "k".into(), value: value.into(), ..Default::default() };
-            node.propose(Op::Put(put)).await.unwrap();
-        }
-        let mut revisions = Vec::new();
-        while revisions.len() < 3 {
-            if let Hint::Revision { message, .. } = heard.next().await {
-                assert_eq!(message.previous_revision + 1, message.revision);
-                assert_eq!(message.cluster_id, 9);
-                let event = &message.events[0];
-                assert_eq!(event.kv.as_ref().map(|kv| kv.mod_revision), Some(message.revision));
-                assert!(event.prev_kv.is_none(), "whoever hears it has the version before");
-                revisions.push(message.revision);
-            }
-        }
-        assert_eq!(revisions, [2, 3, 4]);
-        loop {
-            if let Hint::Head(head) = heard.next().await
-                && head.revision == 4
-            {
-                assert_eq!(head.incarnation, node.view().state.incarnation.as_ref());
-                break;
-            }
-        }
-        publisher.abort();
+        let mut subscriber = bus.subscribe(node.cluster_id()).await.unwrap();
+        let publisher = Publisher::start(node.clone(), bus, Duration::from_secs(1));
+        wait_for_head(&mut subscriber, 1).await;
+        assert_publishes(&node, &mut subscriber).await;
+
+        // This revision may be lost in the restart, so a head has to announce it.
+        let ((), concurrent) = tokio::join!(publisher.inject_panic(), put(&node));
+        wait_for_head(&mut subscriber, concurrent).await;
+
+        assert_publishes(&node, &mut subscriber).await;
         node.stop().await;
-        shutdown.cancel();
     }
 }

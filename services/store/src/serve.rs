@@ -15,38 +15,47 @@ use url::Url;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::error::{Error, Result};
+use crate::publish::Publisher;
 use crate::raft::{Node, PeerService, Settings};
-use crate::{api, metrics_task, publish};
+use crate::{api, bootstrap, metrics_task};
 
 /// Runs the store until the context is cancelled.
 pub async fn run(config: Config, context: Context) -> Result<()> {
     let cluster = config.cluster()?;
-    if cluster.members.len() % 2 == 0 {
+    if cluster.members.len() % 2 == 0 && !config.joins_existing() {
         tracing::warn!(
             members = cluster.members.len(),
             "an even number of members tolerates no more failures than one member fewer"
         );
     }
     let data_dir = config.data_dir();
-    let held = DataDir::open(&data_dir, cluster.id, cluster.me)?;
+    let held = DataDir::open(&data_dir)?;
     let client_tls = server_tls(&config.cert_file, &config.key_file, &config.trusted_ca_file, config.client_cert_auth)?;
     let peer_ca = &config.peer_trusted_ca_file;
     let peer_tls = server_tls(&config.peer_cert_file, &config.peer_key_file, peer_ca, config.peer_client_cert_auth)?;
     let clients = listen(&config.listen_client_urls, client_tls.is_some()).await?;
     let peers = listen(&config.listen_peer_urls, peer_tls.is_some()).await?;
 
-    let mut me = cluster.members.get(&cluster.me).cloned().unwrap_or_default();
+    let tls = peer_client_tls(&config)?;
+    let identity = tokio::select! {
+        identity = bootstrap::identify(&config, &cluster, &held, tls.clone()) => identity?,
+        () = context.shutdown.cancelled() => return Ok(()),
+    };
+    let mut members = cluster.members;
+    let mut me = members.remove(&cluster.me).unwrap_or_default();
+    members.insert(identity.member_id, me.clone());
     me.client_urls = config.client_urls();
     let settings = Settings {
         data_dir,
-        id: cluster.me,
-        cluster_id: cluster.id,
+        id: identity.member_id,
+        cluster_id: identity.cluster_id,
         me,
-        members: cluster.members,
+        members,
+        bootstraps: !config.joins_existing(),
         heartbeat: std::time::Duration::from_millis(config.heartbeat_interval),
         election: std::time::Duration::from_millis(config.election_timeout),
         snapshot_entries: config.snapshot_entries(),
-        tls: peer_client_tls(&config)?,
+        tls,
     };
     let node = Node::start(settings, &context.tasks).await?;
     let peer_routes = Routes::new(PeerService::server(node.clone()));
@@ -66,10 +75,11 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
     }
     let metrics = metrics_task::run(node.clone(), config.quota());
     context.tasks.spawn_until_shutdown("metrics", OnPanic::Log, metrics);
+    let mut publisher = None;
     if let Some(options) = config.bus.options(format!("store {}", config.name)) {
         let bus = Bus::nats(&options).await.map_err(bad)?;
         let election = std::time::Duration::from_millis(config.election_timeout);
-        context.tasks.spawn_until_shutdown("publisher", OnPanic::Log, publish::run(node.clone(), bus, election));
+        publisher = Some(Publisher::start(node.clone(), bus, election));
     }
     for url in &config.listen_metrics_urls {
         context.serve_pages(&address(url)?, metrics_tls(&config, url)?).await.map_err(bad)?;
@@ -82,7 +92,9 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
         () = context.shutdown.cancelled() => Ok(()),
         // The process is useless without the log. After a restart the disk may work again.
         reason = node.ended() => Err(Error::Ended(format!("raft has ended: {reason}"))),
+        () = node.removed() => Err(Error::Removed),
     };
+    drop(publisher);
     node.stop().await;
     drop(held);
     outcome
@@ -109,7 +121,7 @@ fn serve(
     routes: Routes,
 ) {
     if let Ok(address) = listener.local_addr() {
-        tracing::info!(%address, tls = tls.is_some(), "{name} serves");
+        tracing::info!(%address, tls = tls.is_some(), "{name} is listening");
     }
     let shutdown: CancellationToken = context.shutdown.clone();
     let server = Server::builder()
@@ -126,7 +138,7 @@ fn serve(
         // Streams never end on their own, so shutdown does not wait for them.
         tokio::select! {
             result = served => if let Err(error) = result {
-                tracing::error!(%error, "{name} ended");
+                tracing::error!(%error, "{name} failed");
                 shutdown.cancel();
             },
             () = shutdown.cancelled() => {}

@@ -1,65 +1,79 @@
-//! The Cluster service. Membership is fixed at bootstrap, and changes are rejected.
+//! The Cluster service: lists and changes the members.
 use futures::future::join_all;
+use rand::Rng as _;
 use tonic::{Request, Response, Status};
 use trireme_proto::etcdserverpb as pb;
 use trireme_proto::etcdserverpb::cluster_server::Cluster;
+use url::Url;
 
 use super::Api;
-use crate::error::Error;
-
-const FIXED: Error = Error::Unsupported("etcdserver: this store's members are fixed");
+use crate::config::url_text;
+use crate::error::{Error, Result};
+use crate::raft::{Member, MemberChange, Roster};
 
 impl Api {
-    async fn members(&self) -> Vec<pb::Member> {
-        let described = self.node.members().into_iter().map(|(id, member)| async move {
-            let member = if id == self.node.id() {
-                self.node.me().clone()
-            } else {
-                // Only the member knows its client URLs. An unreachable member is listed without them.
-                self.node.describe(id, &member).await.unwrap_or(member)
-            };
-            pb::Member {
-                id,
-                name: member.name,
-                peer_ur_ls: member.peer_urls,
-                client_ur_ls: member.client_urls,
-                is_learner: false,
-            }
-        });
-        join_all(described).await
+    async fn list(&self, roster: &Roster) -> Vec<pb::Member> {
+        join_all(roster.members.iter().map(|(id, member)| self.describe(*id, member, roster.is_learner(*id)))).await
     }
 
-    fn known(&self, id: u64) -> Result<(), Error> {
-        if self.node.members().contains_key(&id) { Ok(()) } else { Err(Error::MemberNotFound) }
+    async fn describe(&self, id: u64, recorded: &Member, is_learner: bool) -> pb::Member {
+        // A member's client URLs may have changed since they were recorded.
+        let member = self.node.describe(id, recorded).await.unwrap_or_else(|_| recorded.clone());
+        pb::Member { id, name: member.name, peer_ur_ls: member.peer_urls, client_ur_ls: member.client_urls, is_learner }
+    }
+
+    /// Applies a change, and lists the resulting members.
+    async fn change(&self, change: MemberChange) -> Result<Vec<pb::Member>> {
+        let roster = self.node.change_members(change).await?;
+        Ok(self.list(&roster).await)
     }
 }
 
+/// Validates peer URLs, and normalizes them like those of `--initial-cluster`.
+fn peer_urls(urls: &[String]) -> Result<Vec<String>> {
+    let normalize = |text: &String| {
+        let url = Url::parse(text).ok()?;
+        let is_origin = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
+        (matches!(url.scheme(), "http" | "https") && is_origin).then(|| url_text(&url))
+    };
+    let urls: Option<Vec<String>> = urls.iter().map(normalize).collect();
+    let mut urls = urls.filter(|urls| !urls.is_empty()).ok_or(Error::MemberBadUrls)?;
+    urls.sort();
+    Ok(urls)
+}
+
+// Like etcd's, the headers of this service have no revision.
 #[tonic::async_trait]
 impl Cluster for Api {
     async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        if request.into_inner().peer_ur_ls.is_empty() {
-            return Err(Error::MemberBadUrls.into());
-        }
-        Err(FIXED.into())
+        let request = request.into_inner();
+        // Random, so that a replacement at the same URLs is never mistaken for its predecessor.
+        let id = rand::rng().random_range(1..=u64::MAX);
+        let change = MemberChange::Add { id, peer_urls: peer_urls(&request.peer_ur_ls)?, learner: request.is_learner };
+        let members = self.change(change).await?;
+        let member = members.iter().find(|member| member.id == id).cloned();
+        Ok(Response::new(pb::MemberAddResponse { header: self.header(0), member, members }))
     }
 
     async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        self.known(request.into_inner().id)?;
-        Err(FIXED.into())
+        let members = self.change(MemberChange::Remove(request.into_inner().id)).await?;
+        Ok(Response::new(pb::MemberRemoveResponse { header: self.header(0), members }))
     }
 
     async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        self.known(request.into_inner().id)?;
-        Err(FIXED.into())
+        let request = request.into_inner();
+        let change = MemberChange::Update { id: request.id, peer_urls: peer_urls(&request.peer_ur_ls)? };
+        let members = self.change(change).await?;
+        Ok(Response::new(pb::MemberUpdateResponse { header: self.header(0), members }))
     }
 
     async fn member_list(
@@ -69,15 +83,15 @@ impl Cluster for Api {
         if request.into_inner().linearizable {
             self.node.read_index().await?;
         }
-        // Like etcd's, this header has no revision.
-        Ok(Response::new(pb::MemberListResponse { header: self.header(0), members: self.members().await }))
+        let members = self.list(&self.node.roster()).await;
+        Ok(Response::new(pb::MemberListResponse { header: self.header(0), members }))
     }
 
     async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        self.known(request.into_inner().id)?;
-        Err(FIXED.into())
+        let members = self.change(MemberChange::Promote(request.into_inner().id)).await?;
+        Ok(Response::new(pb::MemberPromoteResponse { header: self.header(0), members }))
     }
 }

@@ -94,7 +94,8 @@ impl Maintenance for Api {
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
 
     async fn snapshot(&self, _request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        let (view, header) = (self.node.view(), self.header_now());
+        let view = self.node.view();
+        let header = self.header(view.state.revision);
         let cluster_id = self.node.cluster_id();
         let (parts, stream) = mpsc::channel(4);
         tokio::task::spawn_blocking(move || {
@@ -122,7 +123,7 @@ impl Maintenance for Api {
         if !standing.leads {
             return Err(Error::NotLeader.into());
         }
-        if !self.node.members().contains_key(&target) {
+        if !self.node.roster().voters.contains(&target) {
             return Err(Error::BadTransferee.into());
         }
         if target != self.node.id() {
@@ -137,7 +138,7 @@ impl Maintenance for Api {
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
         match pb::downgrade_request::DowngradeAction::try_from(request.into_inner().action) {
             Err(_) => Err(Status::unknown("etcdserver: unknown method")),
-            Ok(_) => Err(Status::failed_precondition("etcdserver: not capable")),
+            Ok(_) => Err(Error::NotCapable.into()),
         }
     }
 }

@@ -187,6 +187,15 @@ impl<R: Read> SnapshotReader<R> {
 }
 
 impl State {
+    /// Starts a new history at `revision`, with the current keys and leases. Older versions are compacted, and alarms are
+    /// dropped with the members that raised them.
+    pub(crate) fn continued_at(&self, revision: i64, incarnation: String) -> State {
+        let leases = self.leases.iter().map(|(id, lease)| SnapshotLease { id: *id, ttl: lease.ttl, granted: 0 });
+        let head =
+            SnapshotHead { incarnation, revision, compacted: revision, leases: leases.collect(), ..Default::default() };
+        State::from_parts(&head, self.live.values().cloned().collect())
+    }
+
     /// Rebuilds the maps from the sorted versions.
     fn from_parts(head: &SnapshotHead, versions: Vec<Arc<Version>>) -> State {
         let leases = head.leases.iter().map(|l| (l.id, Lease { ttl: l.ttl, granted: l.granted, keys: OrdSet::new() }));

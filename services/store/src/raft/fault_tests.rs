@@ -37,6 +37,7 @@ async fn start(dir: &Path, peer: Option<&str>) -> Node {
         cluster_id: CLUSTER,
         me: Member::default(),
         members: [(1, Member::default()), (2, peer)].into(),
+        bootstraps: true,
         heartbeat: ELECTION / 5,
         election: ELECTION,
         snapshot_entries: 1000,
@@ -70,7 +71,7 @@ fn snapshot() -> pb::SnapshotChunk {
     let mut data = Vec::new();
     write_snapshot(&State::default(), meta.clone(), CLUSTER, &mut data).unwrap();
     let vote = vote_to_proto(&Vote::new_committed(SNAPSHOT_TERM, 2));
-    pb::SnapshotChunk { cluster_id: CLUSTER, vote: Some(vote), meta: Some(meta), data: data.into() }
+    pb::SnapshotChunk { cluster_id: CLUSTER, vote: Some(vote), meta: Some(meta), data: data.into(), target: 1 }
 }
 
 async fn install(node: &Node, chunk: pb::SnapshotChunk) -> Result<(), Status> {
@@ -211,6 +212,14 @@ impl Peer for Follower {
     }
 
     async fn campaign(&self, _: Request<pb::CampaignRequest>) -> Reply<pb::CampaignResponse> {
+        Err(Status::unimplemented("not scripted"))
+    }
+
+    async fn inspect(&self, _: Request<pb::InspectRequest>) -> Reply<pb::InspectResponse> {
+        Err(Status::unimplemented("not scripted"))
+    }
+
+    async fn change_members(&self, _: Request<pb::ChangeMembersRequest>) -> Reply<pb::ChangeMembersResponse> {
         Err(Status::unimplemented("not scripted"))
     }
 }

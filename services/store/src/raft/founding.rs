@@ -8,8 +8,11 @@ use super::Node;
 use crate::error::{Error, Result};
 
 impl Node {
-    /// Bootstraps a new cluster, unless this member has been part of one.
+    /// Bootstraps a new cluster, unless this member has been part of one, joins one or is not admitted yet.
     pub(crate) async fn initialize(&self) -> Result<()> {
+        if !self.0.settings.bootstraps || !self.may_vote() {
+            return Ok(());
+        }
         let raft = self.raft();
         if raft.is_initialized().await.map_err(Error::raft("whether there is a cluster"))? {
             return Ok(());

@@ -38,7 +38,8 @@ impl Node {
     /// returns etcd's transfer timeout error. An unreachable or lagging successor causes no disruption; otherwise
     /// requests are blocked for at most four election timeouts.
     pub(crate) async fn hand_over(&self, id: u64) -> Result<()> {
-        let member = self.members().remove(&id).filter(|_| self.is_voter(id)).ok_or(Error::BadTransferee)?;
+        let mut roster = self.roster();
+        let member = roster.members.remove(&id).filter(|_| roster.voters.contains(&id)).ok_or(Error::BadTransferee)?;
         let mut successor = self.0.peers.client(id, &member)?;
         let election = self.0.settings.election;
         self.describe(id, &member).await.map_err(|_| Error::TransferTimedOut)?;
@@ -72,14 +73,8 @@ impl Node {
         }
     }
 
-    fn is_voter(&self, id: u64) -> bool {
-        let metrics = self.raft().metrics();
-        let membership = metrics.borrow().membership_config.clone();
-        membership.voter_ids().any(|voter| voter == id)
-    }
-
     /// Waits until a member has every entry up to `index`, or the whole log.
-    async fn has_matched(&self, id: u64, index: Option<u64>, deadline: Instant) -> Result<()> {
+    pub(super) async fn has_matched(&self, id: u64, index: Option<u64>, deadline: Instant) -> Result<()> {
         let mut metrics = self.raft().metrics();
         let caught_up = metrics.wait_for(move |m| {
             let matched = m.replication.as_ref().and_then(|members| members.get(&id)).copied().flatten();

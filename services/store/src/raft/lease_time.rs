@@ -1,13 +1,13 @@
 //! Forwards lease queries and renewals to the leader's lessor.
 use std::time::Duration;
 
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use trireme_proto::raft::v1 as pb;
+use trireme_service::actor::Address;
 
 use super::{Node, REQUEST_TIME};
 use crate::error::{Error, Result};
-use crate::lease;
+use crate::lease::{self, Lessor, ListLeases, TimeToLive};
 
 impl Node {
     /// Returns a lease's remaining TTL by the leader's clock, optionally renewing it first. Returns `None` for an
@@ -34,10 +34,7 @@ impl Node {
         // A leader that was deposed without noticing must not extend leases.
         let (index, _) = self.read_index_here().await?;
         self.applied(index, Instant::now() + REQUEST_TIME).await?;
-        let (reply, time) = oneshot::channel();
-        let ask = lease::Ask::Time { lease, renew, reply };
-        self.0.leases.send(ask).await.map_err(|_| Error::Stopped)?;
-        time.await.map_err(|_| Error::Stopped)?
+        self.lessor()?.send(TimeToLive { lease, renew }).await?
     }
 
     async fn lease_time_at(
@@ -57,8 +54,10 @@ impl Node {
 
     /// Returns all leases, in order of expiry if this member tracks the deadlines.
     pub(crate) async fn leases(&self) -> Result<Vec<i64>> {
-        let (reply, leases) = oneshot::channel();
-        self.0.leases.send(lease::Ask::All { reply }).await.map_err(|_| Error::Stopped)?;
-        leases.await.map_err(|_| Error::Stopped)
+        Ok(self.lessor()?.send(ListLeases).await?)
+    }
+
+    pub(crate) fn lessor(&self) -> Result<&Address<Lessor>> {
+        self.0.lessor.get().ok_or(Error::Stopped)
     }
 }

@@ -98,13 +98,13 @@ impl Log {
     }
 
     fn send(&self, write: Write) -> Result<()> {
-        self.writes.send(write).map_err(|_| Error::Ended("the log's writer has ended".into()))
+        self.writes.send(write).map_err(|_| Error::Ended("the WAL writer has stopped".into()))
     }
 
     async fn write(&self, make: impl FnOnce(oneshot::Sender<Result<()>>) -> Write) -> Result<()> {
         let (done, written) = oneshot::channel();
         self.send(make(done))?;
-        written.await.map_err(|_| Error::Ended("the log's writer has ended".into()))?
+        written.await.map_err(|_| Error::Ended("the WAL writer has stopped".into()))?
     }
 
     fn recount(&self, contents: &Contents) {

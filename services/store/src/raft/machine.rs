@@ -2,12 +2,12 @@
 //!
 //! The state is in memory, and is restored at startup from the latest snapshot and the log after it. openraft's apply task
 //! owns it; other tasks see [`View`]s and [`Applied`] revisions.
-use std::io::{BufWriter, Seek};
+use std::io::Seek;
 use std::path::Path;
 use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError, StoredMembership};
+use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
 use prost::Message;
 use tokio::sync::{broadcast, watch};
 use trireme_proto::raft::v1 as pb;
@@ -16,12 +16,10 @@ use trireme_telemetry::attributes::REVISION;
 
 use super::execute;
 use super::snapshot_store::{Damaged, DurableIndex, SnapshotStore};
-use super::types::{
-    Batch, Entry, LogId, Member, Outcomes, Proposal, SnapshotMeta, StorageError, TypeConfig, meta_to_proto,
-};
+use super::types::{Batch, Entry, LogId, Outcomes, Proposal, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
 use crate::data_dir::create_own;
 use crate::error::{Error, Result};
-use crate::mvcc::{Change, State, write_snapshot};
+use crate::mvcc::{Change, State};
 
 /// How many revisions a consumer may lag before it must read them from a view.
 const RECENT_REVISIONS: usize = 4096;
@@ -61,7 +59,7 @@ pub(crate) struct Outlet {
 pub(crate) struct Machine {
     state: State,
     applied: Option<LogId>,
-    membership: StoredMembership<u64, Member>,
+    membership: StoredMembership,
     views: watch::Sender<Arc<View>>,
     recent: broadcast::Sender<Arc<Applied>>,
     store: SnapshotStore,
@@ -134,7 +132,7 @@ fn view_of(state: &State, applied: Option<LogId>) -> View {
 impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership<u64, Member>), StorageError> {
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
         Ok((self.applied, self.membership.clone()))
     }
 
@@ -232,18 +230,7 @@ pub(crate) struct SnapshotBuilder {
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let (state, meta, store) = (self.state.clone(), self.meta.clone(), self.store.clone());
-        let built = blocking(move || {
-            let scratch = store.scratch();
-            let file = create_own(&scratch)?;
-            let began = std::time::Instant::now();
-            let bytes = write_snapshot(&state, meta_to_proto(&meta), store.cluster_id(), BufWriter::new(&file))?;
-            file.sync_all()?;
-            let path = store.keep(&scratch, meta.last_log_id)?;
-            metrics::histogram!("etcd_debugging_snap_save_total_duration_seconds")
-                .record(began.elapsed().as_secs_f64());
-            tracing::info!(bytes, revision = state.revision, "wrote a snapshot");
-            store.open_kept(&path)
-        });
+        let built = blocking(move || store.open_kept(&store.save(&state, &meta)?));
         built.await.map_err(|e| snapshot_error(&e))
     }
 }

@@ -1,4 +1,6 @@
 //! Consensus. [`Node`] proposes commands, provides read indexes and exposes the state. No openraft type leaves this module.
+mod admission;
+mod discovery;
 mod execute;
 mod founding;
 mod frame;
@@ -6,10 +8,12 @@ mod handover;
 mod lease_time;
 mod log;
 mod machine;
+mod membership;
 mod network;
 mod peer;
 mod proposer;
 mod reads;
+mod seed;
 mod snapshot_receiver;
 mod snapshot_store;
 mod snapshots;
@@ -24,8 +28,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::{Config, ServerState, SnapshotPolicy};
@@ -33,14 +37,21 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
 use trireme_proto::raft::v1 as pb;
+use trireme_service::actor::Address;
 use trireme_service::tasks::{OnPanic, Tasks};
 
+pub(crate) use discovery::discover;
 pub(crate) use machine::{Applied, Outlet, View};
+pub(crate) use membership::{MemberChange, Roster};
 pub(crate) use peer::PeerService;
+#[cfg(test)]
+pub(crate) use tests::single_member;
 pub(crate) use types::Member;
 
+use crate::data_dir::JOINING;
 use crate::error::{Error, Result};
-use crate::lease;
+use crate::lease::Lessor;
+use admission::Admission;
 use log::Log;
 use machine::Machine;
 use network::{Client, Peers};
@@ -49,6 +60,8 @@ use types::Raft;
 
 /// The request timeout (etcd's default).
 const REQUEST_TIME: Duration = Duration::from_secs(7);
+/// The timeout for a member to describe itself.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for responses from a replaced leader.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
@@ -63,8 +76,10 @@ pub(crate) struct Settings {
     pub cluster_id: u64,
     /// This member.
     pub me: Member,
-    /// The initial members of a new cluster, including this one.
+    /// The members according to the flags, including this one.
     pub members: BTreeMap<u64, Member>,
+    /// Whether `members` are the cluster's initial members, rather than those of a cluster that this one joined later.
+    pub bootstraps: bool,
     /// The leader's heartbeat interval.
     pub heartbeat: Duration,
     /// The approximate election timeout.
@@ -87,8 +102,15 @@ struct Inner {
     peers: Peers,
     proposals: mpsc::Sender<Pending>,
     reads: mpsc::Sender<reads::Waiting>,
-    leases: mpsc::Sender<lease::Ask>,
+    /// Set at startup; the lessor needs the node.
+    lessor: OnceLock<Address<Lessor>>,
+    admission: parking_lot::Mutex<Admission>,
+    /// Held while a snapshot is received.
     receiving: tokio::sync::Mutex<()>,
+    /// Held while the membership is changed.
+    changing: tokio::sync::Mutex<()>,
+    /// Set by every message from a leader, and cleared by [`Node::removed`].
+    heard_from_leader: AtomicBool,
     /// Set during a leadership transfer.
     leaving: AtomicBool,
 }
@@ -116,12 +138,14 @@ impl Node {
         let dir = &settings.data_dir;
         let (log, (machine, outlet)) = {
             let (wal, snap, cluster_id) = (dir.join("wal"), dir.join("snap"), settings.cluster_id);
+            let (dir, members) = (dir.clone(), settings.members.clone());
             let open = move || {
+                seed::install(&dir, cluster_id, &members)?;
                 let (machine, outlet) = Machine::open(&snap, cluster_id)?;
                 let log = Log::open(&wal, machine.applied(), machine.damaged(), machine.durable_index())?;
                 for damaged in machine.damaged() {
                     let (file, error) = (damaged.path.display(), &damaged.error);
-                    tracing::warn!(%file, %error, "a snapshot is damaged: its data is taken from the log");
+                    tracing::warn!(%file, %error, "snapshot is corrupt; rebuilding it from the log");
                 }
                 let machine = machine.told(log.last_index());
                 Ok::<_, Error>((log, (machine, outlet)))
@@ -131,30 +155,38 @@ impl Node {
         let last_at_start = log.last_id();
         let peers = Peers::new(settings.cluster_id, settings.tls.clone(), log.last_index());
         let damaged = !machine.damaged().is_empty();
-        let raft = Raft::new(settings.id, config(&settings)?, peers.clone(), log.clone(), machine).await;
+        let admission = if dir.join(JOINING).try_exists()? { Admission::Waiting } else { Admission::Admitted };
+        let raft = Raft::new(settings.id, config(&settings, admission)?, peers.clone(), log.clone(), machine).await;
         let raft = raft.map_err(Error::raft("raft cannot start"))?;
         if damaged {
             raft.trigger().snapshot().await.map_err(Error::raft("no snapshot in place of the damaged one"))?;
         }
         let (proposals, proposed) = mpsc::channel(proposer::QUEUE);
         let (reads, read) = mpsc::channel(reads::QUEUE);
-        let (leases, asked) = mpsc::channel(lease::QUEUE);
-        let receiving = tokio::sync::Mutex::new(());
-        let members = settings.members.len();
-        let leaving = AtomicBool::new(false);
-        let node =
-            Self(Arc::new(Inner { settings, raft, log, outlet, peers, proposals, reads, leases, receiving, leaving }));
-        tasks.spawn_until_shutdown(
-            "proposer",
-            OnPanic::Shutdown,
-            proposer::run(node.raft().clone(), members, proposed),
-        );
+        let node = Self(Arc::new(Inner {
+            settings,
+            raft,
+            log,
+            outlet,
+            peers,
+            proposals,
+            reads,
+            lessor: OnceLock::new(),
+            admission: admission.into(),
+            receiving: tokio::sync::Mutex::default(),
+            changing: tokio::sync::Mutex::default(),
+            heard_from_leader: AtomicBool::new(false),
+            leaving: AtomicBool::new(false),
+        }));
+        node.0.lessor.get_or_init(|| Lessor::start(node.clone()));
+        tasks.spawn_until_shutdown("proposer", OnPanic::Shutdown, proposer::run(node.raft().clone(), proposed));
         tasks.spawn_until_shutdown(
             "read-index",
             OnPanic::Shutdown,
             reads::run(node.raft().clone(), last_at_start, read),
         );
-        tasks.spawn_until_shutdown("lessor", OnPanic::Shutdown, lease::run(node.clone(), asked));
+        tasks.spawn_until_shutdown("admission", OnPanic::Shutdown, node.clone().admit());
+        tasks.spawn_until_shutdown("membership", OnPanic::Shutdown, node.clone().maintain_membership());
         tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().keep_log_short());
         tasks.spawn_until_shutdown("leadership", OnPanic::Log, node.clone().tell_leaders());
         tasks.spawn_until_shutdown("founder", OnPanic::Shutdown, node.clone().found());
@@ -163,8 +195,11 @@ impl Node {
 
     /// Shuts the node down.
     pub(crate) async fn stop(&self) {
+        if let Some(lessor) = self.0.lessor.get() {
+            lessor.stop();
+        }
         if let Err(error) = self.raft().shutdown().await {
-            tracing::warn!(%error, "raft did not end well");
+            tracing::warn!(%error, "failed to shut down Raft");
         }
     }
 
@@ -213,7 +248,7 @@ impl Node {
             term: m.current_term,
             last_index: m.last_log_index.unwrap_or_default(),
             leads,
-            since_quorum: if self.0.settings.members.len() == 1 && leads {
+            since_quorum: if leads && has_one_voter(&m.membership_config) {
                 Some(Duration::ZERO)
             } else {
                 m.millis_since_quorum_ack.map(Duration::from_millis)
@@ -227,20 +262,20 @@ impl Node {
         self.raft().metrics().borrow().running_state.is_ok()
     }
 
-    /// The members, from the Raft membership.
-    pub(crate) fn members(&self) -> BTreeMap<u64, Member> {
-        let metrics = self.raft().metrics();
-        let membership = metrics.borrow().membership_config.clone();
-        membership.nodes().map(|(id, member)| (*id, member.clone())).collect()
-    }
-
-    /// Asks a member to describe itself.
+    /// Returns `member` with the name and client URLs that it reports now.
     pub(crate) async fn describe(&self, id: u64, member: &Member) -> Result<Member> {
-        let mut client = self.0.peers.client(id, member)?;
-        let ask = client.describe(pb::DescribeRequest { cluster_id: self.cluster_id() });
-        let answer = tokio::time::timeout(Duration::from_millis(500), ask).await.map_err(|_| Error::TimedOut)?;
-        let node = answer?.into_inner();
-        Ok(Member { name: node.name, peer_urls: node.peer_urls, client_urls: node.client_urls })
+        let described = if id == self.id() {
+            types::member_to_proto(id, self.me())
+        } else {
+            let mut client = self.0.peers.client(id, member)?;
+            let request = client.describe(pb::DescribeRequest { cluster_id: self.cluster_id() });
+            tokio::time::timeout(DESCRIBE_TIMEOUT, request).await.map_err(|_| Error::TimedOut)??.into_inner()
+        };
+        // A removed member may still listen at its successor's URL.
+        if described.id != id {
+            return Err(Error::MemberNotFound);
+        }
+        Ok(Member { name: described.name, client_urls: described.client_urls, ..member.clone() })
     }
 
     pub(super) fn raft(&self) -> &Raft {
@@ -282,7 +317,7 @@ impl Node {
     }
 
     fn client(&self, id: u64) -> Option<Client> {
-        let member = self.members().remove(&id)?;
+        let member = self.roster().members.remove(&id)?;
         self.0.peers.client(id, &member).ok()
     }
 
@@ -296,7 +331,11 @@ impl Node {
     }
 }
 
-fn config(settings: &Settings) -> Result<Arc<Config>> {
+fn has_one_voter(membership: &types::StoredMembership) -> bool {
+    membership.membership().get_joint_config().iter().all(|voters| voters.len() == 1)
+}
+
+fn config(settings: &Settings, admission: Admission) -> Result<Arc<Config>> {
     let election = settings.election.as_millis() as u64;
     let config = Config {
         cluster_name: format!("{:x}", settings.cluster_id),
@@ -304,6 +343,7 @@ fn config(settings: &Settings) -> Result<Arc<Config>> {
         // A follower first waits for the leader's lease to expire (the maximum), and then for its own random timeout.
         election_timeout_min: election / 4,
         election_timeout_max: election / 2,
+        enable_elect: admission == Admission::Admitted,
         install_snapshot_timeout: 120_000,
         max_payload_entries: 256,
         snapshot_policy: SnapshotPolicy::Never,

@@ -46,13 +46,25 @@ pub(crate) struct Peers {
     tls: Option<Arc<rustls::ClientConfig>>,
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
     away: Arc<Mutex<HashSet<u64>>>,
+    /// Shared, because openraft replaces its clients at every membership change but remembers their progress.
+    acknowledged: Arc<Mutex<HashMap<u64, Acknowledged>>>,
     /// The last entry in the log at startup. Spans up to it have already been emitted.
     told: u64,
 }
 
+/// What a member has acknowledged to this leader.
+#[derive(Default)]
+struct Acknowledged {
+    /// The leadership to which the rest applies.
+    vote: Vote,
+    last: Option<LogId>,
+    /// The member has since lost acknowledged entries.
+    reverted: bool,
+}
+
 impl Peers {
     pub(crate) fn new(cluster_id: u64, tls: Option<Arc<rustls::ClientConfig>>, told: u64) -> Self {
-        Self { cluster_id, tls, channels: Arc::default(), away: Arc::default(), told }
+        Self { cluster_id, tls, channels: Arc::default(), away: Arc::default(), acknowledged: Arc::default(), told }
     }
 
     /// Logs once when a member becomes unreachable, and once when it recovers.
@@ -89,7 +101,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        Peer { target, member: node.clone(), peers: self.clone(), under_way: None, matched: None, reverted: false }
+        Peer { target, member: node.clone(), peers: self.clone(), under_way: None }
     }
 }
 
@@ -99,10 +111,6 @@ pub(crate) struct Peer {
     member: Member,
     peers: Peers,
     under_way: Option<InFlight>,
-    /// The last entry that the member has acknowledged to this leader.
-    matched: Option<LogId>,
-    /// The member has since lost acknowledged entries.
-    reverted: bool,
 }
 
 /// An append in flight. openraft times out after one heartbeat interval and retries. The request continues regardless,
@@ -147,6 +155,7 @@ impl Peer {
             prev_log_id: rpc.prev_log_id.as_ref().map(log_id_to_proto),
             leader_commit: rpc.leader_commit.as_ref().map(log_id_to_proto),
             entries: rpc.entries.iter().map(entry_to_proto).collect(),
+            target: self.target,
         };
         let mut request = Request::new(message);
         request.set_timeout(APPEND_TIME);
@@ -154,15 +163,26 @@ impl Peer {
         Ok(InFlight { vote: rpc.vote, prev: rpc.prev_log_id, last, answer })
     }
 
+    /// Reads or updates what the member has acknowledged to the leadership `vote`.
+    fn with_acknowledged<T>(&self, vote: Vote, access: impl FnOnce(&mut Acknowledged) -> T) -> T {
+        let mut all = self.peers.acknowledged.lock();
+        let known = all.entry(self.target).or_default();
+        if known.vote < vote {
+            *known = Acknowledged { vote, ..Acknowledged::default() };
+        }
+        // A late response from an earlier leadership must not affect the current one.
+        if known.vote == vote { access(known) } else { access(&mut Acknowledged::default()) }
+    }
+
     /// Handles a member that has lost entries it had acknowledged. openraft would stop the leader over this, so the
     /// member is reported as unreachable. A later leader does not know what it acknowledged, and treats it as lagging.
-    fn reverted(&mut self, lacks: Option<LogId>) -> Unreachable {
-        if !std::mem::replace(&mut self.reverted, true) {
+    fn reverted(&self, vote: Vote, lacks: Option<LogId>) -> Unreachable {
+        if !self.with_acknowledged(vote, |known| std::mem::replace(&mut known.reverted, true)) {
             tracing::error!(
                 member = self.member.name,
                 entry = lacks.map(|id| id.index),
-                "a member lost data that it had acknowledged and gets nothing more from this leader: hand the lead over \
-                 (move-leader) while all others are well, and it is brought up to date"
+                "a member lost data that it had acknowledged and gets nothing more from this leader; run `etcdctl \
+                 move-leader`, or replace it with `etcdctl member remove` and `add`"
             );
         }
         unreachable(&Error::Corrupt("the member lost data that it had acknowledged".into()))
@@ -203,15 +223,15 @@ impl RaftNetwork<TypeConfig> for Peer {
         self.peers.note(self.target, &self.member, answer.as_ref().map(drop));
         let answer = answer.map_err(|s| failed(&s))?.into_inner();
         let outcome = answer.outcome();
-        if outcome == Outcome::Conflict && sent_prev <= self.matched {
-            return Err(self.reverted(sent_prev).into());
+        if outcome == Outcome::Conflict && sent_prev <= self.with_acknowledged(rpc.vote, |known| known.last) {
+            return Err(self.reverted(rpc.vote, sent_prev).into());
         }
         let has = match outcome {
             Outcome::Success => sent_last,
             Outcome::Partial => answer.matching.map(log_id_from_proto),
             _ => None,
         };
-        self.matched = self.matched.max(has);
+        self.with_acknowledged(rpc.vote, |known| known.last = known.last.max(has));
         // The request in flight may have carried fewer entries than are requested now.
         if outcome == Outcome::Success && sent_last != last {
             return Ok(AppendEntriesResponse::PartialSuccess(sent_last));
@@ -239,6 +259,7 @@ impl RaftNetwork<TypeConfig> for Peer {
             cluster_id: self.peers.cluster_id,
             vote: Some(vote_to_proto(&rpc.vote)),
             last_log_id: rpc.last_log_id.as_ref().map(log_id_to_proto),
+            target: self.target,
         };
         let answer = client.vote(Self::request(message, &option)).await.map_err(|s| failed(&s))?.into_inner();
         Ok(VoteResponse {
@@ -261,6 +282,7 @@ impl RaftNetwork<TypeConfig> for Peer {
             cluster_id: self.peers.cluster_id,
             vote: Some(vote_to_proto(&vote)),
             meta: Some(meta_to_proto(&snapshot.meta)),
+            target: self.target,
             ..Default::default()
         };
         let mut file = *snapshot.snapshot;
@@ -281,12 +303,15 @@ impl RaftNetwork<TypeConfig> for Peer {
         let sending = async {
             let (answer, read) = tokio::join!(client.install_snapshot(ReceiverStream::new(stream)), reading);
             read.map_err(|e: std::io::Error| NetworkError::new(&e))?;
-            let answer = answer.map_err(|s| NetworkError::new(&s))?.into_inner();
-            Ok::<_, NetworkError>(SnapshotResponse::new(vote_from_proto(answer.vote.unwrap_or_default())))
+            // openraft backs off only from an unreachable member.
+            let answer = answer.map_err(|s| Unreachable::new(&s))?.into_inner();
+            Ok::<_, StreamingError<TypeConfig, Fatal<u64>>>(SnapshotResponse::new(vote_from_proto(
+                answer.vote.unwrap_or_default(),
+            )))
         };
         tokio::select! {
             sent = tokio::time::timeout(SNAPSHOT_TIME, sending) => match sent {
-                Ok(sent) => Ok(sent?),
+                Ok(sent) => sent,
                 Err(_) => Err(StreamingError::Timeout(Timeout {
                     action: RPCTypes::InstallSnapshot, id: 0, target: self.target, timeout: SNAPSHOT_TIME,
                 })),

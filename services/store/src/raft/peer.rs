@@ -1,4 +1,6 @@
 //! The Raft server for the other members.
+use std::sync::atomic::Ordering;
+
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
@@ -9,7 +11,8 @@ use trireme_proto::raft::v1::peer_server::{Peer, PeerServer};
 use super::Node;
 use super::network::MESSAGE_BYTES;
 use super::types::{
-    entry_from_proto, log_id_from_proto, log_id_to_proto, proposal_from_proto, vote_from_proto, vote_to_proto,
+    Vote, entry_from_proto, log_id_from_proto, log_id_to_proto, member_to_proto, proposal_from_proto,
+    stored_membership_to_proto, vote_from_proto, vote_to_proto,
 };
 use crate::error::{Error, Result};
 
@@ -27,6 +30,24 @@ impl PeerService {
     fn check(&self, cluster_id: u64) -> Result<()> {
         if cluster_id == self.node.cluster_id() { Ok(()) } else { Err(Error::ClusterMismatch) }
     }
+
+    /// Rejects a message for another member: one that was replaced may still run at its successor's URL.
+    fn check_target(&self, cluster_id: u64, target: u64) -> Result<(), Status> {
+        self.check(cluster_id)?;
+        if target != 0 && target != self.node.id() {
+            return Err(Status::failed_precondition(format!("this is member {:x}, not {target:x}", self.node.id())));
+        }
+        Ok(())
+    }
+
+    fn accept_leader(&self, leader: &Vote) -> Result<(), Status> {
+        self.node.0.heard_from_leader.store(true, Ordering::Relaxed);
+        self.node.check_may_follow(leader)
+    }
+
+    fn check_may_vote(&self) -> Result<(), Status> {
+        if self.node.may_vote() { Ok(()) } else { Err(Status::unavailable("the member may not vote yet")) }
+    }
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {
@@ -40,10 +61,12 @@ impl Peer for PeerService {
         request: Request<pb::AppendEntriesRequest>,
     ) -> Result<Response<pb::AppendEntriesResponse>, Status> {
         let message = request.into_inner();
-        self.check(message.cluster_id)?;
+        self.check_target(message.cluster_id, message.target)?;
+        let vote = vote_from_proto(message.vote.unwrap_or_default());
+        self.accept_leader(&vote)?;
         let entries = message.entries.into_iter().map(entry_from_proto).collect::<Result<Vec<_>>>()?;
         let rpc = AppendEntriesRequest {
-            vote: vote_from_proto(message.vote.unwrap_or_default()),
+            vote,
             prev_log_id: message.prev_log_id.map(log_id_from_proto),
             leader_commit: message.leader_commit.map(log_id_from_proto),
             entries,
@@ -66,7 +89,8 @@ impl Peer for PeerService {
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let message = request.into_inner();
-        self.check(message.cluster_id)?;
+        self.check_target(message.cluster_id, message.target)?;
+        self.check_may_vote()?;
         let vote = vote_from_proto(message.vote.unwrap_or_default());
         let rpc = VoteRequest::new(vote, message.last_log_id.map(log_id_from_proto));
         let answer = self.node.raft().vote(rpc).await.map_err(stopped)?;
@@ -83,7 +107,8 @@ impl Peer for PeerService {
     ) -> Result<Response<pb::SnapshotResponse>, Status> {
         let mut chunks = request.into_inner();
         let first = chunks.message().await?.ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
-        self.check(first.cluster_id)?;
+        self.check_target(first.cluster_id, first.target)?;
+        self.accept_leader(&vote_from_proto(first.vote.unwrap_or_default()))?;
         let vote = self.node.receive_snapshot(first, chunks).await?;
         Ok(Response::new(pb::SnapshotResponse { vote: Some(vote_to_proto(&vote)) }))
     }
@@ -124,18 +149,32 @@ impl Peer for PeerService {
 
     async fn describe(&self, request: Request<pb::DescribeRequest>) -> Result<Response<pb::Node>, Status> {
         self.check(request.into_inner().cluster_id)?;
-        let member = self.node.me();
-        Ok(Response::new(pb::Node {
-            id: self.node.id(),
-            name: member.name.clone(),
-            peer_urls: member.peer_urls.clone(),
-            client_urls: member.client_urls.clone(),
-        }))
+        Ok(Response::new(member_to_proto(self.node.id(), self.node.me())))
     }
 
     async fn campaign(&self, request: Request<pb::CampaignRequest>) -> Result<Response<pb::CampaignResponse>, Status> {
         self.check(request.into_inner().cluster_id)?;
+        self.check_may_vote()?;
         self.node.raft().trigger().elect().await.map_err(stopped)?;
         Ok(Response::new(pb::CampaignResponse {}))
+    }
+
+    async fn inspect(&self, _: Request<pb::InspectRequest>) -> Result<Response<pb::InspectResponse>, Status> {
+        Ok(Response::new(self.node.inspect().await?))
+    }
+
+    async fn change_members(
+        &self,
+        request: Request<pb::ChangeMembersRequest>,
+    ) -> Result<Response<pb::ChangeMembersResponse>, Status> {
+        let message = request.into_inner();
+        self.check(message.cluster_id)?;
+        let change = message.change.ok_or_else(|| Status::unimplemented("unknown membership change"))?;
+        let (error, membership) = match self.node.change_members_here(&change.into()).await {
+            Ok(membership) => (0, Some(stored_membership_to_proto(&membership))),
+            Err(rejection) if rejection.number() > 0 => (rejection.number(), None),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Response::new(pb::ChangeMembersResponse { error, membership }))
     }
 }

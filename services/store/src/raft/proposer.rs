@@ -6,6 +6,7 @@ use openraft::error::{ClientWriteError, RaftError};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use trireme_proto::raft::v1 as pb;
 
+use super::has_one_voter;
 use super::types::{Batch, Proposal, Raft};
 use crate::error::{Error, Result};
 
@@ -13,7 +14,7 @@ use crate::error::{Error, Result};
 const BATCH_COMMANDS: usize = 512;
 const BATCH_BYTES: usize = 512 << 10;
 /// The number of entries in flight: one is written locally while the previous one is replicated.
-const UNDER_WAY: usize = 2;
+const UNDER_WAY: u32 = 2;
 /// The queue's capacity; further commands are rejected.
 pub(super) const QUEUE: usize = 8192;
 
@@ -34,10 +35,10 @@ pub(super) struct Pending {
     pub(super) done: oneshot::Sender<Result<Committed>>,
 }
 
-/// Runs until the queue is closed. `members` is the cluster's size.
-pub(super) async fn run(raft: Raft, members: usize, mut queue: mpsc::Receiver<Pending>) {
-    // With a single member, a second entry would only wait for the same disk, and later commands could not join it.
-    let slots = Arc::new(Semaphore::new(members.clamp(1, UNDER_WAY)));
+/// Runs until the queue is closed.
+pub(super) async fn run(raft: Raft, mut queue: mpsc::Receiver<Pending>) {
+    let slots = Arc::new(Semaphore::new(UNDER_WAY as usize));
+    let raft_metrics = raft.metrics();
     let mut kept: Option<Pending> = None;
     loop {
         let first = match kept.take() {
@@ -47,7 +48,9 @@ pub(super) async fn run(raft: Raft, members: usize, mut queue: mpsc::Receiver<Pe
                 None => return,
             },
         };
-        let Ok(slot) = slots.clone().acquire_owned().await else { return };
+        // With a single voter, a second entry would only wait for the same disk, and later commands could not join it.
+        let needed = if has_one_voter(&raft_metrics.borrow().membership_config) { UNDER_WAY } else { 1 };
+        let Ok(slot) = slots.clone().acquire_many_owned(needed).await else { return };
         let mut bytes = first.proposal.command.len();
         let mut batch = vec![first];
         while batch.len() < BATCH_COMMANDS {

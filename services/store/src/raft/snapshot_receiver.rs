@@ -8,7 +8,7 @@ use tonic::Streaming;
 use trireme_proto::raft::v1 as pb;
 
 use super::Node;
-use super::types::{LogId, Raft, Vote, meta_from_proto, vote_from_proto};
+use super::types::{LogId, Vote, meta_from_proto, vote_from_proto};
 use crate::error::{Error, Result};
 use crate::mvcc::SnapshotReader;
 
@@ -22,7 +22,7 @@ impl Node {
         let vote = vote_from_proto(first.vote.unwrap_or_default());
         let meta = meta_from_proto(first.meta.unwrap_or_default());
         let _one_at_a_time = self.0.receiving.lock().await;
-        let _paused = ElectionPause::new(self.raft());
+        let _paused = ElectionPause::new(self);
         let mut file = self.raft().begin_receiving_snapshot().await.map_err(|_| Error::Stopped)?;
         file.write_all(&first.data).await?;
         while let Some(chunk) = rest.message().await? {
@@ -52,17 +52,17 @@ async fn verify(file: File, last: Option<LogId>) -> Result<File> {
 
 /// Stops this member from campaigning until dropped; it still votes. The leader sends it no heartbeats during a transfer,
 /// and a new term would invalidate every transfer that outlasts the election timeout.
-struct ElectionPause<'a>(&'a Raft);
+struct ElectionPause<'a>(&'a Node);
 
 impl<'a> ElectionPause<'a> {
-    fn new(raft: &'a Raft) -> Self {
-        raft.runtime_config().elect(false);
-        Self(raft)
+    fn new(node: &'a Node) -> Self {
+        node.raft().runtime_config().elect(false);
+        Self(node)
     }
 }
 
 impl Drop for ElectionPause<'_> {
     fn drop(&mut self) {
-        self.0.runtime_config().elect(true);
+        self.0.raft().runtime_config().elect(self.0.may_vote());
     }
 }

@@ -3,7 +3,7 @@
 //! A damaged snapshot is skipped if the log still holds its entries (see [`super::wal`]). It stays in place until a new one
 //! replaces it, so that every restart behaves alike, and is then renamed to `.snap.broken`.
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use trireme_proto::raft::v1 as pb;
 
-use super::types::{LogId, SnapshotMeta, TypeConfig, meta_from_proto};
-use crate::data_dir::make_dir;
+use super::types::{LogId, SnapshotMeta, TypeConfig, meta_from_proto, meta_to_proto};
+use crate::data_dir::{create_own, make_dir};
 use crate::error::{Error, Result};
-use crate::mvcc::{SnapshotReader, State};
+use crate::mvcc::{SnapshotReader, State, write_snapshot};
 
 /// A snapshot that cannot be read.
 #[derive(Debug, Clone)]
@@ -76,10 +76,6 @@ impl SnapshotStore {
         self.durable.send_modify(|index| *index = (*index).max(last.map(|id| id.index)));
     }
 
-    pub(super) fn cluster_id(&self) -> u64 {
-        self.cluster_id
-    }
-
     pub(super) fn scratch(&self) -> PathBuf {
         self.dir.join(format!("{}.tmp", self.scratch.fetch_add(1, Ordering::Relaxed)))
     }
@@ -132,6 +128,19 @@ impl SnapshotStore {
             }
         }
         Ok((State::default(), SnapshotMeta::default(), damaged))
+    }
+
+    /// Writes a state as the latest snapshot.
+    pub(super) fn save(&self, state: &State, meta: &SnapshotMeta) -> Result<PathBuf> {
+        let began = std::time::Instant::now();
+        let scratch = self.scratch();
+        let file = create_own(&scratch)?;
+        let bytes = write_snapshot(state, meta_to_proto(meta), self.cluster_id, BufWriter::new(&file))?;
+        file.sync_all()?;
+        let path = self.keep(&scratch, meta.last_log_id)?;
+        metrics::histogram!("etcd_debugging_snap_save_total_duration_seconds").record(began.elapsed().as_secs_f64());
+        tracing::info!(bytes, revision = state.revision, "wrote a snapshot");
+        Ok(path)
     }
 
     /// Renames a synced temporary file to be the latest snapshot, and removes older ones.

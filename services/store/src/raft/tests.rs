@@ -1,14 +1,39 @@
-//! Runs openraft's storage test suite.
+//! Runs openraft's storage test suite, and provides a cluster for other unit tests.
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::testing::{StoreBuilder, Suite};
 use prost::Message;
 use trireme_proto::etcdserverpb::PutRequest;
 use trireme_proto::raft::v1 as pb;
+use trireme_service::CancellationToken;
+use trireme_service::tasks::Tasks;
+use trireme_testkit::poll;
 
 use super::log::Log;
 use super::machine::Machine;
 use super::types::*;
+use super::{Node, Settings};
+
+/// Starts a cluster of one member without listeners, and waits until it is ready.
+pub(crate) async fn single_member(dir: &std::path::Path) -> Node {
+    let settings = Settings {
+        data_dir: dir.into(),
+        id: 5,
+        cluster_id: 9,
+        me: Member::default(),
+        members: [(5, Member::default())].into(),
+        bootstraps: true,
+        heartbeat: Duration::from_millis(100),
+        election: Duration::from_secs(1),
+        snapshot_entries: 50_000,
+        tls: None,
+    };
+    let node = Node::start(settings, &Tasks::new(CancellationToken::new())).await.unwrap();
+    node.initialize().await.unwrap();
+    poll::holds("the cluster is bootstrapped", || !node.view().state.incarnation.is_empty()).await.unwrap();
+    node
+}
 
 struct Builder;
 

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::{CommittedLeaderId, EntryPayload, LeaderId, Membership, StoredMembership};
+use openraft::{CommittedLeaderId, EntryPayload, LeaderId, Membership};
 use serde::{Deserialize, Serialize};
 use trireme_proto::raft::v1 as pb;
 
@@ -23,6 +23,7 @@ pub(crate) type LogId = openraft::LogId<u64>;
 pub(crate) type Vote = openraft::Vote<u64>;
 pub(crate) type Entry = openraft::Entry<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Member>;
+pub(crate) type StoredMembership = openraft::StoredMembership<u64, Member>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type Raft = openraft::Raft<TypeConfig>;
 
@@ -33,8 +34,17 @@ pub(crate) struct Member {
     pub name: String,
     /// Its peer URLs.
     pub peer_urls: Vec<String>,
-    /// Its client URLs.
+    /// Its client URLs. The leader records them once the member has acknowledged an entry.
     pub client_urls: Vec<String>,
+    /// Whether it was added as a voter. Raft treats it as a learner until it has caught up.
+    pub pending_voter: bool,
+}
+
+impl Member {
+    /// Whether it has ever taken part in the cluster.
+    pub(crate) fn has_started(&self) -> bool {
+        !self.client_urls.is_empty()
+    }
 }
 
 /// A proposed command.
@@ -79,35 +89,35 @@ pub(crate) fn vote_from_proto(vote: pb::Vote) -> Vote {
     Vote { leader_id: LeaderId::new(leader.term, leader.node_id), committed: vote.committed }
 }
 
+pub(crate) fn member_to_proto(id: u64, member: &Member) -> pb::Node {
+    let Member { name, peer_urls, client_urls, pending_voter } = member.clone();
+    pb::Node { id, name, peer_urls, client_urls, pending_voter }
+}
+
+fn member_from_proto(pb::Node { id, name, peer_urls, client_urls, pending_voter }: pb::Node) -> (u64, Member) {
+    (id, Member { name, peer_urls, client_urls, pending_voter })
+}
+
 fn membership_to_proto(membership: &Membership<u64, Member>) -> pb::Membership {
     let configs = membership.get_joint_config().iter().map(|ids| pb::Ids { ids: ids.iter().copied().collect() });
-    let nodes = membership.nodes().map(|(id, m)| pb::Node {
-        id: *id,
-        name: m.name.clone(),
-        peer_urls: m.peer_urls.clone(),
-        client_urls: m.client_urls.clone(),
-    });
+    let nodes = membership.nodes().map(|(id, member)| member_to_proto(*id, member));
     pb::Membership { configs: configs.collect(), nodes: nodes.collect() }
 }
 
 fn membership_from_proto(membership: pb::Membership) -> Membership<u64, Member> {
     let configs = membership.configs.into_iter().map(|c| c.ids.into_iter().collect()).collect();
-    let nodes: std::collections::BTreeMap<u64, Member> = membership
-        .nodes
-        .into_iter()
-        .map(|n| (n.id, Member { name: n.name, peer_urls: n.peer_urls, client_urls: n.client_urls }))
-        .collect();
+    let nodes: std::collections::BTreeMap<u64, Member> = membership.nodes.into_iter().map(member_from_proto).collect();
     Membership::new(configs, nodes)
 }
 
-pub(crate) fn stored_membership_to_proto(stored: &StoredMembership<u64, Member>) -> pb::StoredMembership {
+pub(crate) fn stored_membership_to_proto(stored: &StoredMembership) -> pb::StoredMembership {
     pb::StoredMembership {
         log_id: stored.log_id().as_ref().map(log_id_to_proto),
         membership: Some(membership_to_proto(stored.membership())),
     }
 }
 
-pub(crate) fn stored_membership_from_proto(stored: pb::StoredMembership) -> StoredMembership<u64, Member> {
+pub(crate) fn stored_membership_from_proto(stored: pb::StoredMembership) -> StoredMembership {
     StoredMembership::new(
         stored.log_id.map(log_id_from_proto),
         stored.membership.map(membership_from_proto).unwrap_or_default(),

@@ -96,7 +96,7 @@ impl Node {
 }
 
 /// Whether a call failed before it was sent, because no connection was established.
-fn was_not_sent(status: &tonic::Status) -> bool {
+pub(super) fn was_not_sent(status: &tonic::Status) -> bool {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {
         if let Some(io) = error.downcast_ref::<std::io::Error>()

@@ -10,7 +10,7 @@ use crate::support::Cluster;
 use crate::watch::{check_each_once, open, read_until};
 
 /// Asserts that these members become ready and hold the same data.
-async fn assert_same_data(cluster: &Cluster, members: &[usize]) {
+pub(crate) async fn assert_same_data(cluster: &Cluster, members: &[usize]) {
     cluster.ready(members[0]).await;
     let revision = cluster.client(members[0]).read_index().await.unwrap().revision;
     let mut hashes = Vec::new();
@@ -164,7 +164,7 @@ async fn a_member_that_lost_its_data_does_not_end_the_leader() {
     // All members have the data, and the leader knows that.
     assert_same_data(&cluster, &[0, 1, 2]).await;
     cluster.kill(wiped);
-    std::fs::remove_dir_all(cluster.data_dir(wiped)).unwrap();
+    cluster.wipe(wiped);
     cluster.run(wiped);
     poll::found("the leader to tell of it", TIMEOUT, async || {
         cluster.log(leader).contains("lost data that it had acknowledged").then_some(())

@@ -4,6 +4,8 @@
 
 mod cluster;
 mod history;
+mod membership;
+mod restore;
 mod single;
 mod support;
 mod trace;

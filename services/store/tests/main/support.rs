@@ -41,7 +41,16 @@ pub(crate) struct Member {
     client_port: u16,
     pub(crate) pages_port: u16,
     peer_port: u16,
+    /// Whether it starts with `--initial-cluster-state=existing`.
+    pub(crate) joins: bool,
     child: Option<Child>,
+}
+
+impl Member {
+    fn new(i: usize) -> Self {
+        let [client_port, pages_port, peer_port] = [(); 3].map(|()| ports::reserve().unwrap());
+        Self { name: format!("m{i}"), client_port, pages_port, peer_port, joins: false, child: None }
+    }
 }
 
 /// Members of one cluster. They are killed when it is dropped.
@@ -63,15 +72,46 @@ impl Cluster {
     pub(crate) fn new(count: usize, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         write_pki(dir.path());
-        let member = |i| Member {
-            name: format!("m{i}"),
-            client_port: ports::reserve().unwrap(),
-            pages_port: ports::reserve().unwrap(),
-            peer_port: ports::reserve().unwrap(),
-            child: None,
-        };
         let flags = flags.iter().map(|f| (*f).to_owned()).collect();
-        Self { dir, members: (0..count).map(member).collect(), flags }
+        Self { dir, members: (0..count).map(Member::new).collect(), flags }
+    }
+
+    /// Configures a further member that joins the running cluster.
+    pub(crate) fn configure_joiner(&mut self) {
+        self.members.push(Member { joins: true, ..Member::new(self.members.len()) });
+    }
+
+    pub(crate) fn peer_url(&self, i: usize) -> String {
+        format!("https://127.0.0.1:{}", self.members[i].peer_port)
+    }
+
+    /// Gives a stopped member another peer URL.
+    pub(crate) fn change_peer_port(&mut self, i: usize) {
+        self.members[i].peer_port = ports::reserve().unwrap();
+        self.members[i].joins = true;
+    }
+
+    /// Deletes a stopped member's data.
+    pub(crate) fn wipe(&self, i: usize) {
+        std::fs::remove_dir_all(self.data_dir(i)).unwrap();
+    }
+
+    /// Waits until a member's process exits by itself.
+    pub(crate) async fn wait_for_exit(&mut self, i: usize) {
+        let child = self.members[i].child.as_mut().unwrap();
+        poll::holds(&format!("member {i} exits"), || child.try_wait().unwrap().is_some()).await.unwrap();
+        self.members[i].child = None;
+    }
+
+    /// Waits until every member's log records that member `i` has started, which is by its client URL.
+    pub(crate) async fn wait_until_recorded(&self, i: usize) {
+        let url = format!("https://127.0.0.1:{}", self.members[i].client_port);
+        let has_record = |member| {
+            let log = std::fs::read_dir(self.data_dir(member).join("wal")).unwrap();
+            let mut files = log.filter_map(|file| std::fs::read(file.ok()?.path()).ok());
+            files.any(|bytes| bytes.windows(url.len()).any(|window| window == url.as_bytes()))
+        };
+        poll::holds(&format!("member {i} is recorded"), || (0..self.members.len()).all(has_record)).await.unwrap();
     }
 
     pub(crate) fn data_dir(&self, i: usize) -> PathBuf {
@@ -103,6 +143,7 @@ impl Cluster {
             ("listen-peer-urls", peer.clone()),
             ("initial-advertise-peer-urls", peer),
             ("initial-cluster", list.collect::<Vec<_>>().join(",")),
+            ("initial-cluster-state", if member.joins { "existing" } else { "new" }.to_owned()),
             ("cert-file", pki("member.crt")),
             ("key-file", pki("member.key")),
             ("trusted-ca-file", pki("ca.crt")),

@@ -1,0 +1,39 @@
+//! Determines a member's identity at startup: from its data directory, its flags or the cluster that it joins.
+use std::sync::Arc;
+
+use crate::config::{Cluster, Config};
+use crate::data_dir::{DataDir, Identity};
+use crate::error::{Error, Result};
+use crate::raft;
+
+/// Returns the member's identity, and records it at the first start.
+pub(crate) async fn identify(
+    config: &Config,
+    cluster: &Cluster,
+    dir: &DataDir,
+    tls: Option<Arc<rustls::ClientConfig>>,
+) -> Result<Identity> {
+    let from_flags = Identity { cluster_id: cluster.id, member_id: cluster.me };
+    if let Some((stored, name)) = dir.identity()? {
+        let reason = match name {
+            _ if stored == from_flags => return Ok(stored),
+            Some(name) if name != config.name => format!("the directory belongs to another member, {name}"),
+            _ if config.joins_existing() => return Ok(stored),
+            _ => "the directory belongs to another member or cluster: the flags for peer URLs, initial cluster and token \
+                  have to stay as they were. After a membership change, add --initial-cluster-state=existing"
+                .to_owned(),
+        };
+        return Err(Error::data(&dir.member_file(), reason));
+    }
+    let identity = match config.joins_existing() {
+        false => from_flags,
+        true if dir.has_seed() => {
+            return Err(Error::Config(
+                "a restored member starts a new cluster: use --initial-cluster-state=new".into(),
+            ));
+        }
+        true => raft::discover(cluster.me, &cluster.members, tls).await?.unwrap_or(from_flags),
+    };
+    dir.initialize(identity, &config.name)?;
+    Ok(identity)
+}

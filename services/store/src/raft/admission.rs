@@ -1,0 +1,134 @@
+//! Decides when a member that started without data may take part in Raft.
+//!
+//! Raft assumes that a member never forgets a vote or an acknowledged entry. An empty member may be new, or its disk may
+//! have been wiped, and only the others can tell: the membership records which members have started.
+//!
+//! - It is new if a quorum responds and none of them has such a record. It takes part at once.
+//! - Otherwise it stays out until a leader is confirmed by a quorum without it. That leader is at least as recent as any
+//!   that it voted for, so it accepts entries from that one or a later one, and votes again once it has caught up.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::Instant;
+use tonic::Status;
+use trireme_proto::raft::v1 as pb;
+
+use super::discovery::{PROBE_TIMEOUT, Report};
+use super::types::{Member, Vote};
+use super::{Node, REQUEST_TIME, seed};
+use crate::data_dir::{self, JOINING};
+use crate::error::Result;
+
+const RETRY: Duration = Duration::from_millis(50);
+
+/// How far a member takes part in Raft.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Admission {
+    /// It neither votes nor accepts entries.
+    Waiting,
+    /// It accepts entries from this leader and later ones, but does not vote.
+    CatchingUp(Vote),
+    Admitted,
+}
+
+impl Node {
+    /// Whether this member may vote and campaign.
+    pub(super) fn may_vote(&self) -> bool {
+        *self.0.admission.lock() == Admission::Admitted
+    }
+
+    /// Checks that this member may accept entries or a snapshot from `leader`.
+    pub(super) fn check_may_follow(&self, leader: &Vote) -> Result<(), Status> {
+        match *self.0.admission.lock() {
+            Admission::Admitted => Ok(()),
+            Admission::CatchingUp(confirmed) if *leader >= confirmed => Ok(()),
+            _ => Err(Status::unavailable("the member has no data and is still joining")),
+        }
+    }
+
+    /// Admits this member as soon as that is safe.
+    pub(super) async fn admit(self) {
+        if self.may_vote() {
+            return;
+        }
+        self.wait_until_safe().await;
+        while let Err(error) = self.finish_admission().await {
+            tracing::error!(%error, "failed to join the cluster; retrying");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn wait_until_safe(&self) {
+        let initial = &self.0.settings.members;
+        let mut wiped = false;
+        loop {
+            let reports = self.reports(initial).await;
+            if !wiped && reports.iter().any(|report| has_started(report, self.id())) {
+                tracing::warn!("this member has lost its data; it does not vote until it has caught up");
+                wiped = true;
+            }
+            let listing = reports.iter().filter(|report| !omits(report, self.id())).count();
+            if !wiped && listing + 1 > initial.len() / 2 {
+                return;
+            }
+            let mut members = initial.clone();
+            members.extend(reports.iter().flat_map(|report| report.effective.nodes()).map(|(id, m)| (*id, m.clone())));
+            if let Some((leader, index)) = self.confirmed_leader(&members).await {
+                return self.catch_up(leader, index).await;
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Finds a leader that a quorum confirms now, and its read index.
+    async fn confirmed_leader(&self, members: &BTreeMap<u64, Member>) -> Option<(Vote, u64)> {
+        let others = members.iter().filter(|(id, _)| **id != self.id());
+        let mut attempts: FuturesUnordered<_> = others.map(|(id, member)| self.confirm(*id, member)).collect();
+        while let Ok(Some(attempt)) = tokio::time::timeout(PROBE_TIMEOUT, attempts.next()).await {
+            if let Ok(leader) = attempt {
+                return Some(leader);
+            }
+        }
+        None
+    }
+
+    async fn confirm(&self, id: u64, member: &Member) -> Result<(Vote, u64)> {
+        let (mut client, cluster_id) = (self.0.peers.client(id, member)?, self.cluster_id());
+        let read = client.read_index(pb::ReadIndexRequest { cluster_id }).await?.into_inner();
+        // An ID that was derived from the flags is wrong for a member that was added later.
+        let id = client.describe(pb::DescribeRequest { cluster_id }).await?.into_inner().id;
+        Ok((Vote::new_committed(read.term, id), read.log_index))
+    }
+
+    async fn catch_up(&self, leader: Vote, index: u64) {
+        *self.0.admission.lock() = Admission::CatchingUp(leader);
+        // The first condition shows that a leader sends entries, so it relies on no acknowledgement from before the loss.
+        // The second fetches whatever was committed with such acknowledgements.
+        while self.applied(index, Instant::now() + REQUEST_TIME).await.is_err() || self.read_index().await.is_err() {
+            tokio::time::sleep(RETRY).await;
+        }
+        tracing::info!("this member has caught up");
+    }
+
+    async fn finish_admission(&self) -> Result<()> {
+        let dir = self.0.settings.data_dir.clone();
+        tokio::task::spawn_blocking(move || data_dir::remove_durably(&dir, JOINING)).await??;
+        // A snapshot transfer pauses elections, and then restores the setting that it found.
+        let _no_transfer = self.0.receiving.lock().await;
+        *self.0.admission.lock() = Admission::Admitted;
+        self.raft().runtime_config().elect(true);
+        self.initialize().await
+    }
+}
+
+/// Whether the reporting member knows that `id` once had data. Every member of a restored cluster had.
+fn has_started(report: &Report, id: u64) -> bool {
+    let is_restored = *report.effective.log_id() == Some(seed::log_id());
+    is_restored || report.effective.membership().get_node(&id).is_some_and(Member::has_started)
+}
+
+/// Whether the reporting member has a membership without `id`.
+fn omits(report: &Report, id: u64) -> bool {
+    report.effective.log_id().is_some() && report.effective.membership().get_node(&id).is_none()
+}

@@ -1,0 +1,171 @@
+//! Membership changes. Any member accepts one, and the leader validates and applies them one at a time.
+//!
+//! Every new member starts as a learner, so adding one never costs the quorum. One that was added as a voter is promoted by
+//! [`upkeep`] once it has caught up.
+mod rules;
+mod upkeep;
+mod wire;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::ChangeMembers;
+use openraft::error::{ClientWriteError, RaftError};
+use tokio::time::Instant;
+use tonic::Code;
+use trireme_proto::raft::v1 as pb;
+
+pub(crate) use rules::{MemberChange, Roster};
+
+use super::discovery::Probe;
+use super::types::{Member, StoredMembership, stored_membership_from_proto};
+use super::writes::was_not_sent;
+use super::{Node, REQUEST_TIME};
+use crate::error::{Error, Result};
+
+impl From<&StoredMembership> for Roster {
+    fn from(stored: &StoredMembership) -> Self {
+        let members = stored.nodes().map(|(id, member)| (*id, member.clone())).collect();
+        Self { members, voters: stored.voter_ids().collect() }
+    }
+}
+
+impl Node {
+    /// The latest membership in this member's log.
+    pub(crate) fn roster(&self) -> Roster {
+        Roster::from(&*self.raft().metrics().borrow().membership_config)
+    }
+
+    /// The latest membership and the committed one. Unlike [`Node::roster`], they never lag behind Raft's state.
+    pub(super) async fn memberships(&self) -> Result<(StoredMembership, StoredMembership)> {
+        let read = self.raft().with_raft_state(|state| {
+            let memberships = [state.membership_state.effective(), state.membership_state.committed()];
+            memberships.map(|m| StoredMembership::new(*m.log_id(), m.membership().clone()))
+        });
+        Ok(read.await.map_err(|_| Error::Stopped)?.into())
+    }
+
+    /// Applies a change through the leader, and returns the new membership.
+    pub(crate) async fn change_members(&self, change: MemberChange) -> Result<Roster> {
+        let deadline = Instant::now() + REQUEST_TIME;
+        loop {
+            let leader = self.leader(deadline).await?;
+            let result = if leader == self.id() {
+                let here = tokio::time::timeout_at(deadline, self.change_members_here(&change));
+                here.await.map_err(|_| Error::TimedOut)?
+            } else {
+                self.change_members_at(leader, &change, deadline).await
+            };
+            match result {
+                Ok(membership) => return Ok(Roster::from(&membership)),
+                Err(Error::NotLeader) => {}
+                // A leader never removes itself, so nothing was changed.
+                Err(Error::LeaderChanged) if change == MemberChange::Remove(leader) => {}
+                Err(error) => return Err(error),
+            }
+            if Instant::now() >= deadline {
+                return Err(Error::TimedOut);
+            }
+            tokio::time::sleep(Duration::from_millis(25)).await;
+        }
+    }
+
+    /// Forwards a change. [`Error::NotLeader`] means that nothing was changed.
+    async fn change_members_at(
+        &self,
+        leader: u64,
+        change: &MemberChange,
+        deadline: Instant,
+    ) -> Result<StoredMembership> {
+        let mut client = self.client(leader).ok_or(Error::NotLeader)?;
+        let request = pb::ChangeMembersRequest { cluster_id: self.cluster_id(), change: Some(change.clone().into()) };
+        let response = match self.answered(leader, deadline, client.change_members(request)).await? {
+            Ok(response) => response.into_inner(),
+            Err(status) if status.code() == Code::FailedPrecondition || was_not_sent(&status) => {
+                return Err(Error::NotLeader);
+            }
+            Err(status) if status.code() == Code::Unimplemented => return Err(Error::NotCapable),
+            Err(_) => return Err(Error::LeaderFailed),
+        };
+        if response.error != 0 {
+            return Err(Error::from_number(response.error));
+        }
+        let membership = stored_membership_from_proto(response.membership.unwrap_or_default());
+        // The client's next list from this member must show its change. A removed member receives no more entries.
+        if let (Some(entry), Some(_)) = (membership.log_id(), membership.membership().get_node(&self.id())) {
+            self.applied(entry.index, deadline).await?;
+        }
+        Ok(membership)
+    }
+
+    /// Applies a change as the leader. [`Error::NotLeader`] means that nothing was changed.
+    pub(super) async fn change_members_here(&self, change: &MemberChange) -> Result<StoredMembership> {
+        let _one_at_a_time = self.0.changing.lock().await;
+        if !self.standing().leads || self.is_leaving() {
+            return Err(Error::NotLeader);
+        }
+        let roster = Roster::from(&self.memberships().await?.0);
+        let healthy = self.healthy_members(&roster).await;
+        roster.validate(change, &healthy)?;
+
+        let operation = match change.clone() {
+            MemberChange::Add { id, peer_urls, learner } => {
+                let member = Member { peer_urls, pending_voter: !learner, ..Member::default() };
+                ChangeMembers::AddNodes([(id, member)].into())
+            }
+            MemberChange::Promote(id) if self.is_in_sync(id).await => ChangeMembers::AddVoterIds([id].into()),
+            MemberChange::Promote(_) => return Err(Error::LearnerNotReady),
+            MemberChange::Remove(id) if id == self.id() => {
+                let successor = roster.voters.intersection(&healthy).find(|other| **other != id);
+                self.hand_over(*successor.ok_or(Error::Unhealthy)?).await?;
+                return Err(Error::NotLeader);
+            }
+            MemberChange::Remove(id) if roster.voters.contains(&id) => ChangeMembers::RemoveVoters([id].into()),
+            MemberChange::Remove(id) => ChangeMembers::RemoveNodes([id].into()),
+            MemberChange::Update { id, peer_urls } => {
+                let member = roster.members.get(&id).ok_or(Error::MemberNotFound)?.clone();
+                ChangeMembers::SetNodes([(id, Member { peer_urls, ..member })].into())
+            }
+        };
+        self.commit_membership(operation).await?;
+        let membership = self.memberships().await?.0;
+        tracing::info!(?change, members = membership.nodes().count(), "changed the membership");
+        Ok(membership)
+    }
+
+    /// The caller holds the `changing` lock.
+    async fn commit_membership(&self, operation: ChangeMembers<u64, Member>) -> Result<()> {
+        let commit = tokio::time::timeout(REQUEST_TIME, self.raft().change_membership(operation, false));
+        match commit.await.map_err(|_| Error::TimedOut)? {
+            Ok(_) => Ok(()),
+            Err(RaftError::Fatal(_)) => Err(Error::Stopped),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(Error::LeaderChanged),
+            // The previous change still waits for a quorum.
+            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_))) => Err(Error::Unhealthy),
+        }
+    }
+
+    /// The members that respond and may vote.
+    async fn healthy_members(&self, roster: &Roster) -> BTreeSet<u64> {
+        let health = join_all(roster.members.iter().map(|(id, member)| self.is_healthy(*id, member))).await;
+        roster.members.keys().zip(health).filter(|(_, healthy)| *healthy).map(|(id, _)| *id).collect()
+    }
+
+    async fn is_healthy(&self, id: u64, member: &Member) -> bool {
+        if id == self.id() {
+            return true;
+        }
+        match self.0.peers.probe(id, member).await {
+            Probe::Reported(report) => report.identity.member_id == id && report.may_vote,
+            Probe::Legacy => true,
+            Probe::Unreachable(_) => false,
+        }
+    }
+
+    /// Whether a member receives the leader's current log within an election timeout.
+    async fn is_in_sync(&self, id: u64) -> bool {
+        let last = self.standing().last_index;
+        self.has_matched(id, Some(last), Instant::now() + self.0.settings.election).await.is_ok()
+    }
+}

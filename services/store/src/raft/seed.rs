@@ -1,0 +1,43 @@
+//! Turns the seed that `trireme restore` left in a data directory into the member's first Raft snapshot.
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::BufReader;
+use std::path::Path;
+
+use openraft::{CommittedLeaderId, Membership, StoredMembership};
+
+use super::snapshot_store::SnapshotStore;
+use super::types::{LogId, Member, SnapshotMeta};
+use super::wal::Wal;
+use crate::data_dir::{self, SEED};
+use crate::error::{Error, Result};
+use crate::mvcc::SnapshotReader;
+
+/// The log position of a seed. No leader has term 0, so it is distinct from every real entry.
+pub(super) fn log_id() -> LogId {
+    LogId::new(CommittedLeaderId::new(0, 0), 1)
+}
+
+/// Installs the seed, if there is one. It is removed last, so an interrupted installation is repeated.
+pub(super) fn install(dir: &Path, cluster_id: u64, members: &BTreeMap<u64, Member>) -> Result<()> {
+    let path = dir.join(SEED);
+    if !path.exists() {
+        return Ok(());
+    }
+    // This also creates the log, without which a snapshot counts as a damaged directory.
+    let (_, log) = Wal::open(&dir.join("wal"), None, &[])?;
+    if log.vote.is_some() || log.last().is_some() {
+        return Err(Error::data(&path, "cannot be restored, because this member already has data"));
+    }
+    let read = || SnapshotReader::open(BufReader::new(File::open(&path)?))?.read();
+    let (state, _) = read().map_err(|error| error.of(&path))?;
+
+    let store = SnapshotStore::open(&dir.join("snap"), cluster_id)?;
+    let last_log_id = Some(log_id());
+    let membership = Membership::new(vec![members.keys().copied().collect()], members.clone());
+    let last_membership = StoredMembership::new(last_log_id, membership);
+    store.save(&state, &SnapshotMeta { last_log_id, last_membership, snapshot_id: store.name(last_log_id) })?;
+    data_dir::remove_durably(dir, SEED)?;
+    tracing::info!(revision = state.revision, keys = state.keys(), "restored from a backup");
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Membership changes, and members that lose their data.
+use std::time::Duration;
+
+use trireme_proto::etcdserverpb as pb;
+use trireme_testkit::poll::{self, TIMEOUT};
+
+use crate::cluster::assert_same_data;
+use crate::history::Load;
+use crate::support::{Answer, Client, Cluster};
+
+const NOT_IN_SYNC: &str = "etcdserver: can only promote a learner member which is in sync with leader";
+
+async fn add(client: &Client, url: String, is_learner: bool) -> Answer<u64> {
+    let request = pb::MemberAddRequest { peer_ur_ls: vec![url], is_learner };
+    Ok(client.members().member_add(request).await?.into_inner().member.unwrap().id)
+}
+
+async fn promote(client: &Client, id: u64) -> Answer<()> {
+    client.members().member_promote(pb::MemberPromoteRequest { id }).await.map(drop)
+}
+
+async fn remove(client: &Client, id: u64) -> Answer<()> {
+    client.members().member_remove(pb::MemberRemoveRequest { id }).await.map(drop)
+}
+
+async fn list(client: &Client) -> Vec<pb::Member> {
+    let request = pb::MemberListRequest { linearizable: true };
+    let list = async || client.members().member_list(request).await.ok();
+    poll::found("the member list", TIMEOUT, list).await.unwrap().into_inner().members
+}
+
+async fn id(cluster: &Cluster, i: usize) -> u64 {
+    cluster.client(i).status().await.unwrap().header.unwrap().member_id
+}
+
+/// Repeats a change until it is visible. On a busy machine an election or a slow health check can fail an attempt.
+async fn until_listed(client: &Client, attempt: impl AsyncFn(), is_done: impl Fn(&[pb::Member]) -> bool) {
+    let step = async || {
+        attempt().await;
+        is_done(&list(client).await).then_some(())
+    };
+    poll::found("the membership change", TIMEOUT, step).await.unwrap();
+}
+
+/// Adds a member at member `i`'s peer URL, and returns its ID.
+async fn add_member(cluster: &Cluster, client: &Client, i: usize, learner: bool) -> u64 {
+    let url = cluster.peer_url(i);
+    let find = |members: &[pb::Member]| members.iter().find(|m| m.peer_ur_ls == [url.clone()]).map(|m| m.id);
+    until_listed(client, async || drop(add(client, url.clone(), learner).await), |m| find(m).is_some()).await;
+    find(&list(client).await).unwrap()
+}
+
+async fn remove_member(client: &Client, id: u64) {
+    until_listed(client, async || drop(remove(client, id).await), |m| m.iter().all(|m| m.id != id)).await;
+}
+
+async fn wait_until_voter(cluster: &Cluster, i: usize) {
+    let votes = async || cluster.client(i).status().await.ok().filter(|status| !status.is_learner);
+    poll::found("the member votes", TIMEOUT, votes).await.unwrap();
+}
+
+fn message<T: std::fmt::Debug>(result: Answer<T>) -> String {
+    result.unwrap_err().message().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_member_grows_to_three_under_load_and_is_then_removed() {
+    let mut cluster = Cluster::start(1, &["--snapshot-count=20"]).await;
+    let first = cluster.client(0);
+    let founder = id(&cluster, 0).await;
+    let not_enough = "etcdserver: re-configuration failed due to not enough started members";
+    assert_eq!(message(remove(&first, founder).await), not_enough);
+    assert_eq!(message(promote(&first, founder).await), "etcdserver: can only promote a learner member");
+    assert_eq!(message(remove(&first, 1).await), "etcdserver: member not found");
+    assert_eq!(message(add(&first, cluster.peer_url(0), false).await), "etcdserver: Peer URLs already exists");
+    assert_eq!(message(add(&first, "host:2380".into(), false).await), "etcdserver: given member URLs are invalid");
+
+    // A voter that has not started yet does not cost the quorum.
+    let load = Load::start(vec![first.clone(), first.clone()]);
+    cluster.configure_joiner();
+    add_member(&cluster, &first, 1, false).await;
+    load.goes_on(50).await;
+    cluster.restart(&[1]).await;
+    wait_until_voter(&cluster, 1).await;
+
+    // These requests go through the new member, which forwards them.
+    let second = cluster.client(1);
+    cluster.configure_joiner();
+    let learner = add_member(&cluster, &second, 2, true).await;
+    assert_eq!(message(promote(&second, learner).await), NOT_IN_SYNC);
+    cluster.restart(&[2]).await;
+    assert!(cluster.client(2).status().await.unwrap().is_learner);
+    until_listed(&second, async || drop(promote(&second, learner).await), |m| m.iter().all(|m| !m.is_learner)).await;
+    load.goes_on(50).await;
+    load.stop().await.judge(&cluster.client(2)).await;
+    assert_same_data(&cluster, &[0, 1, 2]).await;
+
+    // The founder still leads, so it hands over first.
+    remove_member(&second, founder).await;
+    cluster.wait_for_exit(0).await;
+    assert!(cluster.log(0).contains("the member has been permanently removed from the cluster"));
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.restart(&[1, 2]).await;
+    let mut names: Vec<_> = list(&second).await.into_iter().map(|member| member.name).collect();
+    names.sort();
+    assert_eq!(names, ["m1", "m2"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_member_is_replaced_and_another_moves() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let client = cluster.client(0);
+    let (healthy, dead) = (id(&cluster, 1).await, id(&cluster, 2).await);
+    cluster.wait_until_recorded(2).await;
+    cluster.kill(2);
+    cluster.wipe(2);
+    let rejects = async || {
+        let error = remove(&client, healthy).await.unwrap_err();
+        (error.message() == "etcdserver: unhealthy cluster").then_some(())
+    };
+    poll::found("the rejection of an unsafe removal", TIMEOUT, rejects).await.unwrap();
+
+    remove_member(&client, dead).await;
+    let replacement = add_member(&cluster, &client, 2, false).await;
+    cluster.members[2].joins = true;
+    cluster.restart(&[2]).await;
+    wait_until_voter(&cluster, 2).await;
+    assert_eq!(id(&cluster, 2).await, replacement);
+
+    cluster.kill(1);
+    cluster.change_peer_port(1);
+    let request = pb::MemberUpdateRequest { id: healthy, peer_ur_ls: vec![cluster.peer_url(1)] };
+    let update = async || drop(client.members().member_update(request.clone()).await);
+    until_listed(&client, update, |members| members.iter().any(|m| m.peer_ur_ls == request.peer_ur_ls)).await;
+    cluster.restart(&[1]).await;
+    poll::found("a write", TIMEOUT, async || client.put("a", "1").await.ok()).await.unwrap();
+    assert_same_data(&cluster, &[0, 1, 2]).await;
+}
+
+/// A write is on members 0 and 1 only. If 1 voted after losing it, it would elect 2 and the write would be gone.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wiped_member_does_not_vote_until_it_has_caught_up() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    cluster.wait_until_recorded(1).await;
+    cluster.kill(2);
+    poll::found("a write", TIMEOUT, async || cluster.client(0).put("a", "1").await.ok()).await.unwrap();
+    cluster.kill(0);
+    cluster.kill(1);
+    cluster.wipe(1);
+
+    cluster.run(1);
+    cluster.run(2);
+    poll::holds("the loss is noticed", || cluster.log(1).contains("has lost its data")).await.unwrap();
+    // Several election timeouts.
+    let read = tokio::time::timeout(Duration::from_secs(3), cluster.client(2).get("a")).await;
+    assert!(!matches!(read, Ok(Ok(_))), "a quorum formed without the write: {read:?}");
+
+    cluster.restart(&[0]).await;
+    poll::holds("it is admitted", || !cluster.data_dir(1).join("joining").exists()).await.unwrap();
+    cluster.kill(0);
+    let read = poll::found("a read", TIMEOUT, async || cluster.client(1).get("a").await.ok()).await.unwrap();
+    assert_eq!(read.unwrap().value, "1");
+}

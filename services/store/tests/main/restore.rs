@@ -1,0 +1,48 @@
+//! A cluster that starts from a snapshot.
+use trireme_proto::etcdserverpb as pb;
+use trireme_store::backup::Seed;
+use trireme_testkit::poll::{self, TIMEOUT};
+
+use crate::cluster::assert_same_data;
+use crate::support::Cluster;
+use crate::watch::open;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_has_the_keys_and_leases_but_no_history() {
+    let original = Cluster::start(1, &[]).await;
+    let client = original.client(0);
+    client.leases().lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
+    client.kv().put(pb::PutRequest { key: "k/leased".into(), lease: 7, ..Default::default() }).await.unwrap();
+    client.put("k/a", "old").await.unwrap();
+    let revision = client.put("k/a", "new").await.unwrap();
+    let (mut snapshot, keys) = (Vec::new(), client.list("k/", false).await.unwrap().kvs);
+    let mut parts = client.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    while let Some(part) = parts.message().await.unwrap() {
+        snapshot.extend_from_slice(&part.blob);
+    }
+    let lost = client.put("k/lost", "x").await.unwrap();
+
+    let seed = Seed::read(&mut snapshot.as_slice(), 1000).unwrap();
+    let mut restored = Cluster::new(3, &[]);
+    // The third member has no seed, and gets the data from the leader.
+    for i in 0..2 {
+        seed.write(&restored.data_dir(i)).unwrap();
+    }
+    restored.restart(&[0, 1, 2]).await;
+    assert_same_data(&restored, &[0, 1, 2]).await;
+    restored.kill(0);
+    restored.restart(&[0]).await;
+
+    let client = restored.client(0);
+    let list = client.list("k/", true).await.unwrap();
+    assert_eq!((list.header.unwrap().revision, list.kvs), (revision + 1000, keys));
+    let mut watch = open(&client, "k/", lost + 1).await;
+    assert!(watch.message().await.unwrap().unwrap().created);
+    assert_eq!(watch.message().await.unwrap().unwrap().compact_revision, revision + 1000);
+
+    let revoke = async || {
+        let _ = client.leases().lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await;
+        matches!(client.get("k/leased").await, Ok(None)).then_some(())
+    };
+    poll::found("the lease's key is deleted", TIMEOUT, revoke).await.unwrap();
+}
