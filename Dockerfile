@@ -82,7 +82,7 @@ USER root
 RUN install -d -o 65532 -g 65532 \
     /shares/store-1 /shares/store-2 /shares/store-3 /shares/bus /shares/apiserver /shares/scheduler \
     /shares/controllers /shares/dns /shares/metrics-server /shares/cloud-controller /shares/recorder \
-    /shares/postgres /shares/node /shares/cli
+    /shares/postgres /shares/node /shares/cli /members/1 /members/2 /members/3
 USER 65532:65532
 ENTRYPOINT ["trireme", "pki"]
 

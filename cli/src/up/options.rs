@@ -139,7 +139,7 @@ fn endpoint(text: &str) -> Result<String, String> {
     }
 }
 
-fn members(text: &str) -> Result<u8, String> {
+pub(crate) fn members(text: &str) -> Result<u8, String> {
     match text.parse() {
         Ok(n @ (1 | 3 | 5)) => Ok(n),
         _ => Err("1, 3 or 5".to_owned()),

@@ -1,0 +1,150 @@
+//! The backup file, as docs/backup.md specifies it. Every later version must be able to read it.
+//!
+//! ```text
+//! file     = header  body  sha256(header body)
+//! header   = "trireme-backup"  version(u16)  cipher(u8)  salt(16)
+//! body     = gzip(contents), encrypted if cipher is 1
+//! contents = length(u32)  manifest(JSON)  snapshot
+//! ```
+mod checksum;
+mod cipher;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io::{self, BufReader, BufWriter, Read, Write};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use serde::{Deserialize, Serialize};
+
+use self::checksum::{ChecksumReader, ChecksumWriter};
+use self::cipher::{Decryptor, Encryptor, Key, Salt};
+use super::Passphrase;
+
+const MAGIC: &[u8; 14] = b"trireme-backup";
+const VERSION: u16 = 1;
+const MAX_MANIFEST: u32 = 16 << 20;
+
+/// Everything in a backup except the store's snapshot.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) created: jiff::Timestamp,
+    /// The version of Trireme that wrote the backup.
+    pub(crate) trireme: String,
+    /// The number of nodes under `trireme up`.
+    pub(crate) nodes: Option<usize>,
+    /// Files of the PKI directory, by name.
+    pub(crate) pki: BTreeMap<String, String>,
+}
+
+struct Header {
+    /// Present if the body is encrypted.
+    salt: Option<Salt>,
+}
+
+impl Header {
+    fn encode(&self) -> Vec<u8> {
+        let cipher = [u8::from(self.salt.is_some())];
+        [MAGIC.as_slice(), &VERSION.to_be_bytes(), &cipher, &self.salt.unwrap_or_default()].concat()
+    }
+
+    fn read(input: &mut impl Read) -> anyhow::Result<Self> {
+        let is_backup = match read_array(input) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => false,
+            magic => &magic? == MAGIC,
+        };
+        ensure!(is_backup, "it is not a Trireme backup");
+        let mut fields =
+            || io::Result::Ok((u16::from_be_bytes(read_array(input)?), read_array(input)?, read_array(input)?));
+        match fields().context("the file is damaged")? {
+            (VERSION, [0], salt) if salt == Salt::default() => Ok(Self { salt: None }),
+            (VERSION, [1], salt) => Ok(Self { salt: Some(salt) }),
+            (VERSION, ..) => bail!("the file is damaged: its header is invalid"),
+            (version, ..) => bail!("it has format {version}, so it is damaged or needs a later version of Trireme"),
+        }
+    }
+}
+
+/// Writes a backup. `snapshot` writes the store's snapshot.
+pub(super) fn write<T>(
+    output: impl Write,
+    passphrase: Option<&Passphrase>,
+    manifest: &Manifest,
+    snapshot: impl FnOnce(&mut dyn Write) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let header = Header { salt: passphrase.map(|_| cipher::random_salt()).transpose()? };
+    let mut output = ChecksumWriter::new(BufWriter::new(output));
+    output.write_all(&header.encode())?;
+    let result = match passphrase.zip(header.salt) {
+        Some((passphrase, salt)) => {
+            let mut encryptor = Encryptor::new(Key::derive(passphrase, &salt)?, &mut output);
+            let result = write_contents(&mut encryptor, manifest, snapshot)?;
+            encryptor.finish()?;
+            result
+        }
+        None => write_contents(&mut output, manifest, snapshot)?,
+    };
+    output.finish()?;
+    Ok(result)
+}
+
+fn write_contents<T>(
+    body: &mut dyn Write,
+    manifest: &Manifest,
+    snapshot: impl FnOnce(&mut dyn Write) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let mut contents = GzEncoder::new(body, Compression::fast());
+    let manifest = serde_json::to_vec(manifest)?;
+    contents.write_all(&u32::try_from(manifest.len())?.to_be_bytes())?;
+    contents.write_all(&manifest)?;
+    let result = snapshot(&mut contents)?;
+    contents.finish()?;
+    Ok(result)
+}
+
+/// Reads and verifies a whole backup. `snapshot` reads the store's snapshot; it must have no side effects, since the
+/// checksum is only known at the end.
+pub(crate) fn read<T>(
+    input: impl Read,
+    passphrase: Option<&Passphrase>,
+    snapshot: impl FnOnce(&Manifest, &mut dyn Read) -> anyhow::Result<T>,
+) -> anyhow::Result<(Manifest, T)> {
+    let mut input = BufReader::new(input);
+    let header = Header::read(&mut input)?;
+    let mut body = ChecksumReader::new(&header.encode(), input).context("the file is damaged")?;
+    let contents = match (header.salt, passphrase) {
+        (Some(salt), Some(passphrase)) => {
+            read_contents(&mut Decryptor::new(Key::derive(passphrase, &salt)?, &mut body), snapshot)
+        }
+        (None, None) => read_contents(&mut body, snapshot),
+        (Some(_), None) => Err(anyhow!("it is encrypted; use --passphrase-file")),
+        // Only encryption authenticates a backup, so this may not be the file that the user expects.
+        (None, Some(_)) => Err(anyhow!("it is not encrypted, but a passphrase was given")),
+    };
+    // Damage explains any other error, and would look like a wrong passphrase.
+    ensure!(body.verify()?, "the file is damaged or incomplete: its checksum does not match");
+    contents
+}
+
+fn read_contents<T>(
+    body: &mut dyn Read,
+    snapshot: impl FnOnce(&Manifest, &mut dyn Read) -> anyhow::Result<T>,
+) -> anyhow::Result<(Manifest, T)> {
+    let mut contents = BufReader::new(GzDecoder::new(body));
+    let length = u32::from_be_bytes(read_array(&mut contents)?);
+    ensure!(length <= MAX_MANIFEST, "its manifest is too large");
+    let mut manifest = vec![0; length as usize];
+    contents.read_exact(&mut manifest)?;
+    // The parser's error could quote a key.
+    let manifest = serde_json::from_slice(&manifest).map_err(|_| anyhow!("its manifest is invalid"))?;
+    let result = snapshot(&manifest, &mut contents)?;
+    ensure!(contents.read(&mut [0])? == 0, "it has data after the snapshot");
+    Ok((manifest, result))
+}
+
+fn read_array<const N: usize>(input: &mut impl Read) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    input.read_exact(&mut bytes)?;
+    Ok(bytes)
+}

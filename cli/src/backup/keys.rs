@@ -1,0 +1,87 @@
+//! The files of the PKI directory that a backup contains: those that cannot be generated again. Certificates are reissued
+//! from the CAs.
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder, File},
+    io::{self, Write as _},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    path::Path,
+};
+
+use anyhow::{Context as _, bail, ensure};
+
+const REQUIRED: [&str; 9] = [
+    "ca.crt",
+    "ca.key",
+    "store-ca.crt",
+    "store-ca.key",
+    "front-proxy-ca.crt",
+    "front-proxy-ca.key",
+    "sa.key",
+    "encryption.yaml",
+    "tokens.csv",
+];
+/// Exists only where PostgreSQL is bundled.
+const DATABASE_PASSWORD: &str = "database-password";
+
+type Files = BTreeMap<String, String>;
+
+pub(super) fn read(dir: &Path) -> anyhow::Result<Files> {
+    let optional = dir.join(DATABASE_PASSWORD).exists().then_some(DATABASE_PASSWORD);
+    let read = |name: &str| {
+        let path = dir.join(name);
+        Ok((name.to_owned(), fs::read_to_string(&path).with_context(|| format!("failed to read {}", path.display()))?))
+    };
+    REQUIRED.into_iter().chain(optional).map(read).collect()
+}
+
+/// Checks that a backup's files are complete, and stay inside the PKI directory.
+pub(crate) fn validate(files: &Files) -> anyhow::Result<()> {
+    if let Some(missing) = REQUIRED.iter().find(|name| !files.contains_key(**name)) {
+        bail!("it lacks {missing}");
+    }
+    for name in files.keys() {
+        ensure!(Path::new(name).file_name().is_some_and(|file| file == name.as_str()), "{name:?} is not a file name");
+    }
+    Ok(())
+}
+
+/// Writes the files durably, without replacing any.
+pub(crate) fn write(dir: &Path, files: &Files) -> anyhow::Result<()> {
+    let write_all = || -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        for (name, contents) in files {
+            let mode = if name.ends_with(".crt") { 0o644 } else { 0o600 };
+            let mut file = File::options().write(true).create_new(true).mode(mode).open(dir.join(name))?;
+            file.write_all(contents.as_bytes())?;
+            file.sync_all()?;
+        }
+        File::open(dir)?.sync_all()
+    };
+    write_all().with_context(|| format!("failed to write the keys to {}", dir.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use trireme_pki::Pki;
+
+    use super::*;
+
+    #[test]
+    fn nothing_that_the_pki_generates_once_is_left_out() {
+        let root = tempfile::tempdir().unwrap();
+        let (original, restored) = (root.path().join("original"), root.path().join("restored"));
+        Pki::open(&original).unwrap().database_password().unwrap();
+        let mut files = read(&original).unwrap();
+        validate(&files).unwrap();
+        write(&restored, &files).unwrap();
+        Pki::open(&restored).unwrap().database_password().unwrap();
+        for entry in fs::read_dir(&original).unwrap() {
+            let name = entry.unwrap().file_name();
+            assert!(fs::read(original.join(&name)).unwrap() == fs::read(restored.join(&name)).unwrap(), "{name:?}");
+        }
+
+        files.insert("../outside".to_owned(), String::new());
+        assert!(validate(&files).unwrap_err().to_string().contains("is not a file name"));
+    }
+}

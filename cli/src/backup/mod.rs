@@ -1,0 +1,186 @@
+//! `trireme backup`: saves a running cluster's objects and keys in one file, once or on a schedule.
+
+mod directory;
+pub(crate) mod format;
+pub(crate) mod keys;
+mod passphrase;
+mod source;
+
+use std::{
+    fs::{self, DirBuilder, File},
+    io::{self, IsTerminal as _, Write},
+    num::NonZeroUsize,
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, ensure};
+use indicatif::HumanBytes;
+use jiff::Timestamp;
+
+pub(crate) use self::passphrase::{Passphrase, PassphraseOptions};
+use self::{format::Manifest, source::Source};
+use crate::{
+    state::{STATE_DIR, State},
+    terminal,
+};
+
+/// The longest delay before a failed scheduled backup is retried.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// The command line.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// A new file, a directory for a file named after the time, or `-` for standard output.
+    #[arg(value_name = "TARGET", default_value = ".")]
+    target: PathBuf,
+    /// State directory of the cluster.
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
+    state_dir: PathBuf,
+    /// Client URLs of the store, for a cluster without a state directory.
+    #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "pki_dir", conflicts_with = "state_dir")]
+    endpoints: Vec<String>,
+    /// The directory of `trireme pki`, for a cluster without a state directory.
+    #[arg(long, value_name = "DIR", requires = "endpoints")]
+    pki_dir: Option<PathBuf>,
+    #[command(flatten)]
+    passphrase: PassphraseOptions,
+    /// Keep running, and take a backup at this interval, such as 1h. TARGET is a directory.
+    #[arg(long, value_name = "DURATION", value_parser = interval)]
+    every: Option<Duration>,
+    /// After each backup, delete all but this many of the latest. TARGET is a directory [default: delete none].
+    #[arg(long, value_name = "N")]
+    keep: Option<NonZeroUsize>,
+    /// Do not require a quorum: use the member with the most data, which may lack the latest writes.
+    #[arg(long)]
+    allow_stale: bool,
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let interval = trireme_service::args::parse_duration(text)?;
+    if interval < Duration::from_secs(1) { Err("must be at least 1s".to_owned()) } else { Ok(interval) }
+}
+
+/// Takes one backup, or runs the schedule until the process is stopped.
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let backup = Backup { options, passphrase: options.passphrase.read()? };
+    let target = &options.target;
+    let needs_directory = options.every.is_some() || options.keep.is_some();
+    // Report a wrong path at once, rather than in a schedule's log.
+    Cluster::locate(options)?;
+    if target == Path::new("-") {
+        ensure!(!needs_directory, "--every and --keep need a directory as the target");
+        return backup.save_to_stdout();
+    }
+    if !needs_directory && !target.is_dir() && !target.as_os_str().as_encoded_bytes().ends_with(b"/") {
+        return backup.save_to_file(target);
+    }
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(target);
+    created.with_context(|| format!("failed to create the directory {}", target.display()))?;
+    let Some(interval) = options.every else { return backup.save_to_directory(target) };
+    loop {
+        let began = Instant::now();
+        let pause = match backup.save_to_directory(target) {
+            // File names have a resolution of one second.
+            Ok(()) => interval.saturating_sub(began.elapsed()).max(Duration::from_secs(1)),
+            Err(error) => {
+                eprintln!("trireme: backup failed; retrying: {}", terminal::plain(&format!("{error:#}")));
+                interval.min(RETRY)
+            }
+        };
+        std::thread::sleep(pause);
+    }
+}
+
+/// Where a cluster's data and keys are.
+struct Cluster {
+    endpoints: Vec<String>,
+    pki: PathBuf,
+    nodes: Option<usize>,
+    /// Whether the API server was given another encryption configuration than the one in `pki`.
+    has_external_keys: bool,
+}
+
+impl Cluster {
+    fn locate(options: &Options) -> anyhow::Result<Self> {
+        if let Some(pki) = options.pki_dir.clone() {
+            return Ok(Self { endpoints: options.endpoints.clone(), pki, nodes: None, has_external_keys: false });
+        }
+        let missing = || format!("there is no cluster in {}; use --state-dir", options.state_dir.display());
+        let state = State::existing(&options.state_dir).with_context(missing)?;
+        let instance = state.instance()?.with_context(missing)?;
+        let ports = state.ports()?;
+        let clients = (1..=instance.store_members).filter_map(|n| ports.get(&crate::up::store_port(n, "")));
+        let settings = fs::read_to_string(state.root().join("options")).unwrap_or_default();
+        Ok(Self {
+            endpoints: clients.map(|port| format!("https://127.0.0.1:{port}")).collect(),
+            pki: state.pki(),
+            nodes: Some(instance.nodes.len()),
+            has_external_keys: settings.contains("apiserver.encryption-provider-config"),
+        })
+    }
+}
+
+struct Backup<'a> {
+    options: &'a Options,
+    passphrase: Option<Passphrase>,
+}
+
+impl Backup<'_> {
+    fn save_to_stdout(&self) -> anyhow::Result<()> {
+        ensure!(!io::stdout().is_terminal(), "standard output is a terminal; redirect it to a file");
+        let revision = self.write(&mut io::stdout().lock())?;
+        eprintln!("backed up revision {revision} ({})", self.protection());
+        Ok(())
+    }
+
+    fn save_to_directory(&self, dir: &Path) -> anyhow::Result<()> {
+        let name = directory::name(Timestamp::now());
+        self.save_to_file(&dir.join(&name))?;
+        self.options.keep.map_or(Ok(()), |keep| directory::prune(dir, &name, keep.get()))
+    }
+
+    /// The file appears only when it is complete and on disk, and never replaces another.
+    fn save_to_file(&self, path: &Path) -> anyhow::Result<()> {
+        ensure!(!path.exists(), "{} already exists", path.display());
+        let failed = || format!("failed to write {}", path.display());
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let mut prefix = path.file_name().with_context(failed)?.to_owned();
+        prefix.push(".");
+        let partial = tempfile::Builder::new().prefix(&prefix).suffix(directory::PARTIAL).tempfile_in(dir);
+        let mut partial = partial.with_context(failed)?;
+        let revision = self.write(partial.as_file_mut())?;
+        let persist = || -> io::Result<u64> {
+            partial.as_file().sync_all()?;
+            let size = partial.persist_noclobber(path)?.metadata()?.len();
+            File::open(dir)?.sync_all()?;
+            Ok(size)
+        };
+        let (size, protection) = (HumanBytes(persist().with_context(failed)?), self.protection());
+        terminal::line(format_args!("backed up revision {revision} to {} ({size}, {protection})", path.display()))
+    }
+
+    /// Writes a backup and returns its revision.
+    fn write(&self, output: &mut dyn Write) -> anyhow::Result<i64> {
+        // Ports and keys may change between scheduled backups.
+        let cluster = Cluster::locate(self.options)?;
+        if cluster.has_external_keys {
+            eprintln!(
+                "warning: the backup lacks the file of --encryption-provider-config, which Secrets need; save it too"
+            );
+        }
+        let source = Source::connect(&cluster.endpoints, &cluster.pki, self.options.allow_stale)?;
+        let manifest = Manifest {
+            created: Timestamp::now(),
+            trireme: env!("CARGO_PKG_VERSION").to_owned(),
+            nodes: cluster.nodes,
+            pki: keys::read(&cluster.pki)?,
+        };
+        format::write(output, self.passphrase.as_ref(), &manifest, |snapshot| source.download(snapshot))
+    }
+
+    fn protection(&self) -> &'static str {
+        if self.passphrase.is_some() { "encrypted" } else { "not encrypted: it holds the cluster's keys" }
+    }
+}

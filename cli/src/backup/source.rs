@@ -1,0 +1,119 @@
+//! Downloads and verifies a snapshot of the store.
+use std::{
+    io::{self, Read, Write},
+    path::Path,
+    time::Duration,
+};
+
+use anyhow::{Context as _, anyhow, bail};
+use bytes::{Buf as _, Bytes};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use tokio::runtime::Runtime;
+use tonic::{Streaming, transport::Channel};
+use trireme_proto::etcdserverpb::StatusRequest;
+use trireme_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse, maintenance_client::MaintenanceClient};
+use trireme_proto::store::v1::{ReadIndexRequest, store_client::StoreClient};
+use trireme_service::tls::{self, Authorities, Identity};
+
+/// Longer than the store's own request timeout, so that its error is the one reported.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for each part of a snapshot.
+const PART_TIMEOUT: Duration = Duration::from_secs(120);
+const PROGRESS: &str = "{bar:30} {bytes} of {total_bytes}, {eta} left";
+
+/// A connection to one member of the store.
+pub(super) struct Source {
+    channel: Channel,
+    runtime: Runtime,
+}
+
+impl Source {
+    /// Connects to a member that has every write acknowledged so far or, if `stale`, to the one with the most data.
+    pub(super) fn connect(endpoints: &[String], pki: &Path, stale: bool) -> anyhow::Result<Self> {
+        let identity = Identity::from_files(pki.join("operator.crt"), pki.join("operator.key"))?;
+        let tls =
+            tls::client_config(&Authorities::from_file(pki.join("store-ca.crt"))?, Some(&identity), tls::ALPN_H2)?;
+        let check = async |endpoint: &String| {
+            let channel = tls::channel(endpoint, Some(tls.clone()), None)?;
+            let revision = tokio::time::timeout(CONNECT_TIMEOUT, revision(channel.clone(), stale)).await;
+            let revision = revision.unwrap_or_else(|_| Err(anyhow!("timed out"))).with_context(|| endpoint.clone())?;
+            anyhow::Ok((revision, channel))
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (mut usable, mut errors) = (Vec::new(), String::new());
+        runtime.block_on(async {
+            let mut checks: FuturesUnordered<_> = endpoints.iter().map(check).collect();
+            while (stale || usable.is_empty())
+                && let Some(result) = checks.next().await
+            {
+                match result {
+                    Ok(member) => usable.push(member),
+                    Err(error) => errors += &format!("\n  {error:#}"),
+                }
+            }
+        });
+        match usable.into_iter().max_by_key(|(revision, _)| *revision) {
+            Some((_, channel)) => Ok(Self { channel, runtime }),
+            None if stale => bail!("no store member is available:{errors}"),
+            None => {
+                bail!("no store member is available with a quorum (a single survivor needs --allow-stale):{errors}")
+            }
+        }
+    }
+
+    /// Copies a snapshot to `output`, and returns its revision.
+    pub(super) fn download(&self, output: &mut dyn Write) -> anyhow::Result<i64> {
+        let mut client = MaintenanceClient::new(self.channel.clone());
+        let parts = wait(&self.runtime, client.snapshot(SnapshotRequest {}))?.into_inner();
+        let style = ProgressStyle::with_template(PROGRESS)?;
+        let progress = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
+        let mut download = Download { runtime: &self.runtime, parts, part: Bytes::new(), output, progress };
+        trireme_store::backup::verify(&mut download).map_err(|error| anyhow!("failed to save the snapshot: {error}"))
+    }
+}
+
+/// A member's revision. Unless `stale`, the member first catches up with the leader.
+async fn revision(channel: Channel, stale: bool) -> anyhow::Result<i64> {
+    let revision = if stale {
+        let status = MaintenanceClient::new(channel).status(StatusRequest {}).await;
+        status.map(|status| status.into_inner().header.unwrap_or_default().revision)
+    } else {
+        StoreClient::new(channel).read_index(ReadIndexRequest {}).await.map(|index| index.into_inner().revision)
+    };
+    match revision.map_err(|status| anyhow!("{}", status.message()))? {
+        // Such a backup would be useless, and retention would delete a good one for it.
+        ..=1 => bail!("the member has no data"),
+        revision => Ok(revision),
+    }
+}
+
+fn wait<T>(runtime: &Runtime, response: impl Future<Output = tonic::Result<T>>) -> io::Result<T> {
+    match runtime.block_on(async { tokio::time::timeout(PART_TIMEOUT, response).await }) {
+        Ok(Ok(response)) => Ok(response),
+        Ok(Err(status)) => Err(io::Error::other(format!("the download from the store failed: {}", status.message()))),
+        Err(_) => Err(io::Error::other("the download from the store timed out")),
+    }
+}
+
+/// Reads a snapshot's parts, and copies each to `output`.
+struct Download<'a> {
+    runtime: &'a Runtime,
+    parts: Streaming<SnapshotResponse>,
+    part: Bytes,
+    output: &'a mut dyn Write,
+    progress: ProgressBar,
+}
+
+impl Read for Download<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.part.is_empty() {
+            let Some(next) = wait(self.runtime, self.parts.message())? else { return Ok(0) };
+            self.output.write_all(&next.blob)?;
+            self.progress.inc(next.blob.len() as u64);
+            self.progress.set_length(self.progress.position() + next.remaining_bytes);
+            self.part = next.blob;
+        }
+        (&mut self.part).reader().read(buffer)
+    }
+}

@@ -1,0 +1,110 @@
+//! `trireme backup` and `trireme restore`.
+
+use std::{fs, path::Path, process::Command};
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+use trireme_testkit::{Cluster, Options, kubectl, poll};
+use trireme_tests::history::History;
+
+use crate::support::{Ending, LONG, WEB, ready_pods};
+
+/// See `fixtures/backup-format-1.md`.
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-format-1.backup");
+
+/// Collections that an API server does not change when it starts.
+const COLLECTIONS: [&str; 10] = [
+    "/api/v1/namespaces",
+    "/api/v1/nodes",
+    "/api/v1/pods",
+    "/api/v1/secrets",
+    "/api/v1/serviceaccounts",
+    "/api/v1/services",
+    "/api/v1/namespaces/default/configmaps",
+    "/apis/apps/v1/deployments",
+    "/apis/apps/v1/replicasets",
+    "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases",
+];
+
+fn trireme(subcommand: &str, file: &Path, cluster: &Cluster, flags: &[&str]) -> anyhow::Result<Command> {
+    let mut command = Command::new(trireme_testkit::program()?);
+    command.arg(subcommand).arg(file).arg("--state-dir").arg(cluster.state()).args(flags);
+    command.env("TRIREME_BACKUP_PASSPHRASE", "throwaway");
+    Ok(command)
+}
+
+fn run(subcommand: &str, file: &Path, cluster: &Cluster, flags: &[&str]) -> anyhow::Result<String> {
+    kubectl::run(trireme(subcommand, file, cluster, flags)?, "")?.ok()
+}
+
+fn objects(cluster: &Cluster, query: &str) -> anyhow::Result<Vec<Value>> {
+    let list = |path| Ok(cluster.kubectl(&format!("get --raw {path}{query}"))?.json()?["items"].take());
+    COLLECTIONS.into_iter().map(list).collect()
+}
+
+#[test]
+fn a_backup_under_load_is_restored_elsewhere() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("cluster.backup");
+    let original = Cluster::up(Options::default())?;
+    original.apply(WEB)?;
+    original.kubectl("create secret generic s --from-literal k=v")?.ok()?;
+    ready_pods(&original, "app=web", 2)?;
+
+    let load = History::start(&original.kubeconfig(), 2)?;
+    load.more_writes()?;
+    let printed = run("backup", &file, &original, &[])?;
+    load.more_writes()?;
+    drop(load);
+    let revision: i64 = printed.split_whitespace().nth(3).context("no revision")?.parse()?;
+    let expected = objects(&original, &format!("?resourceVersion={revision}&resourceVersionMatch=Exact"))?;
+    assert!(run("backup", &file, &original, &[]).unwrap_err().to_string().contains("already exists"));
+    assert!(run("restore", &file, &original, &[]).unwrap_err().to_string().contains("is not empty"));
+    drop(original);
+
+    let restored = Cluster::new(Options::default())?;
+    let (damaged, mut bytes) = (dir.path().join("damaged.backup"), fs::read(&file)?);
+    bytes[1000] ^= 1;
+    fs::write(&damaged, bytes)?;
+    assert!(run("restore", &damaged, &restored, &[]).unwrap_err().to_string().contains("is damaged"));
+    assert!(!restored.state().exists());
+
+    run("restore", &file, &restored, &["--store-members=3"])?;
+    restored.start_only("store,apiserver")?;
+    assert_eq!(objects(&restored, "")?, expected);
+    assert_eq!(restored.kubectl("get secret s -o jsonpath={.data.k}")?.ok()?, "dg==");
+    // A watcher that saw later revisions of the original has to list again.
+    let watch = format!("get --raw /api/v1/pods?watch=1&timeoutSeconds=10&resourceVersion={}", revision + 10);
+    assert_eq!(restored.kubectl(&watch)?.json()?["object"]["code"], 410);
+
+    restored.start()?;
+    poll::until("a Pod serves again", LONG, || {
+        let response = restored.kubectl("exec deployment/web -- /echo get web/")?.ok()?;
+        ensure!(response.contains("pod: web-"), "{response}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_format_1_backup_is_restored_and_backed_up_on_a_schedule() -> anyhow::Result<()> {
+    let cluster = Cluster::new(Options::new("--only store,apiserver"))?;
+    run("restore", FIXTURE.as_ref(), &cluster, &[])?;
+    cluster.start()?;
+    let password = cluster.kubectl("get secret in-log -n released -o jsonpath={.data.password}")?.ok()?;
+    assert_eq!(password, "dGhyb3dhd2F5");
+
+    let dir = tempfile::tempdir()?;
+    let [oldest, older] = ["2001", "2002"].map(|year| dir.path().join(format!("trireme-{year}0101T000000Z.backup")));
+    let foreign = dir.path().join("notes.txt");
+    [&oldest, &older, &foreign].into_iter().try_for_each(|file| fs::write(file, ""))?;
+    let schedule = Ending(trireme("backup", dir.path(), &cluster, &["--every=1s", "--keep=2"])?.spawn()?);
+    poll::until("two new backups replace the old ones", LONG, || {
+        ensure!(!older.exists(), "not yet");
+        Ok(())
+    })?;
+    drop(schedule);
+    assert!(foreign.exists() && !oldest.exists());
+    let files = fs::read_dir(dir.path())?.flatten().map(|entry| entry.path());
+    let latest = files.filter(|file| file.extension().is_some_and(|e| e == "backup")).max().context("no backup")?;
+    run("restore", &latest, &cluster, &["--verify-only"]).map(drop)
+}
