@@ -4,6 +4,7 @@
 //! - [`run_main`] sets up the runtime, TLS, telemetry, signal handling and graceful shutdown, and passes a [`Context`].
 //! - [`tasks::Tasks`] runs named background tasks, each with a panic policy.
 //! - [`actor`] runs supervised actors.
+//! - [`Backoff`] spaces out retries.
 //! - [`health::Health`] holds named checks, which [`pages`] serves along with metrics and recent spans.
 //! - [`ServingArgs`] are the flags of a service that serves only those endpoints.
 //! - [`access`] delegates authentication and authorization to the API server.
@@ -19,6 +20,7 @@
 pub mod access;
 pub mod actor;
 pub mod args;
+pub mod backoff;
 mod context;
 mod error;
 pub mod health;
@@ -36,6 +38,7 @@ pub mod tasks;
 pub mod tls;
 
 pub use args::{CommonArgs, parse};
+pub use backoff::Backoff;
 pub use context::Context;
 pub use error::Error;
 pub use host::{hostname, node_name, reachable_address};

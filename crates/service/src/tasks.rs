@@ -96,7 +96,7 @@ impl Tasks {
         let label = name.clone();
         let tasks = self.clone();
         self.spawn_until_shutdown(name, OnPanic::Shutdown, async move {
-            let mut backoff = Backoff::new(Duration::from_secs(5));
+            let mut backoff = RestartDelay::new(Duration::from_secs(5));
             loop {
                 let begun = Instant::now();
                 let Err(panic) = AssertUnwindSafe(make()).catch_unwind().await else { return };
@@ -153,26 +153,26 @@ impl Drop for Entry {
 
 /// Restart backoff: no delay at first, then doubling from 10 ms. It resets after a minute without a failure.
 #[derive(Debug)]
-pub(crate) struct Backoff {
+pub(crate) struct RestartDelay {
     limit: Duration,
-    falls: u32,
+    failures: u32,
 }
 
-impl Backoff {
+impl RestartDelay {
     pub(crate) fn new(limit: Duration) -> Self {
-        Self { limit, falls: 0 }
+        Self { limit, failures: 0 }
     }
 
-    /// The delay after a run that lasted `stood`.
-    pub(crate) fn after(&mut self, stood: Duration) -> Duration {
-        if stood >= Duration::from_secs(60) {
-            self.falls = 0;
+    /// The delay after a run that lasted `uptime`.
+    pub(crate) fn after(&mut self, uptime: Duration) -> Duration {
+        if uptime >= Duration::from_secs(60) {
+            self.failures = 0;
         }
-        let pause = match self.falls {
+        let pause = match self.failures {
             0 => Duration::ZERO,
-            n => Duration::from_millis(10).saturating_mul(1 << (n - 1).min(16)),
+            n => crate::backoff::exponential(Duration::from_millis(10), self.limit, n - 1),
         };
-        self.falls = self.falls.saturating_add(1);
+        self.failures = self.failures.saturating_add(1);
         pause.min(self.limit)
     }
 }

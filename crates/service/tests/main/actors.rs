@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
+use tracing::Instrument as _;
 use trireme_service::actor::{self, ActorError, Address, Limits};
+use trireme_telemetry::{Parent, Settings, SpanExt as _, TraceParent};
 use trireme_testkit::poll::{self, TIMEOUT};
 
 #[derive(Default)]
@@ -158,4 +160,59 @@ async fn an_actor_that_nobody_can_reach_stops() {
     address.send(Add(1)).await.unwrap();
     drop(address);
     poll::holds("it is stopped", || counts.stopped.load(Ordering::SeqCst) == 1).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_injected_panic_restarts_the_actor() {
+    let (address, counts) = counter(Limits::default());
+    assert_eq!(address.send(Add(2)).await, Ok(2));
+    timeout(TIMEOUT, address.inject_panic()).await.unwrap();
+    assert_eq!(counts.made.load(Ordering::SeqCst), 2);
+    assert_eq!(address.send(Add(3)).await, Ok(3));
+}
+
+#[tokio::test]
+async fn a_detached_message_holds_its_slot_until_its_future_completes() {
+    let (address, counts) = counter(Limits { mailbox: 1, ..Limits::default() });
+    address.send(Add(1)).await.unwrap();
+    address.try_send(Slow).unwrap();
+    poll::holds("the future is in flight", || counts.slow.load(Ordering::SeqCst) == 1).await.unwrap();
+    assert_eq!(address.try_send(Add(1)), Err(ActorError::Full));
+    counts.gate.notify_one();
+    assert_eq!(timeout(TIMEOUT, address.send(Add(1))).await.unwrap(), Ok(2));
+}
+
+#[derive(Message)]
+#[rtype(result = "Option<TraceParent>")]
+struct CurrentTrace;
+
+impl Handler<CurrentTrace> for Counter {
+    type Result = Option<TraceParent>;
+
+    fn handle(&mut self, _: CurrentTrace, _: &mut Self::Context) -> Option<TraceParent> {
+        trireme_telemetry::current()
+    }
+}
+
+#[tokio::test]
+async fn messages_carry_the_trace_context_and_are_measured() {
+    let _telemetry = trireme_telemetry::init(Settings::new("test")).unwrap();
+    let create = || Counter { count: 0, counts: Arc::default() };
+    let address = actor::spawn_instance("measured", "one", create, Limits::default());
+    let span = trireme_telemetry::start("request", Parent::Root, &[]);
+    let sent = span.trace_parent().unwrap();
+    assert_eq!(address.send(CurrentTrace).instrument(span).await, Ok(Some(sent)));
+    assert_eq!(address.send(CurrentTrace).await, Ok(None));
+
+    let exported = |line: &str| trireme_telemetry::metrics_text().lines().any(|exported| exported == line);
+    address.send(Hold).await.unwrap();
+    address.try_send(Add(1)).unwrap();
+    address.try_send(Add(1)).unwrap();
+    assert!(exported(r#"trireme_actor_mailbox_depth{actor="measured"} 2"#));
+    let handled = || exported(r#"trireme_actor_handling_duration_seconds_count{actor="measured"} 3"#);
+    poll::holds("three messages are timed", handled).await.unwrap();
+    address.stop();
+    poll::holds("the mailbox is empty", || exported(r#"trireme_actor_mailbox_depth{actor="measured"} 0"#))
+        .await
+        .unwrap();
 }

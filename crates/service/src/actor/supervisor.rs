@@ -1,0 +1,80 @@
+//! Recreates an actor after each panic.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use actix::{Actor, AsyncContext as _, Context};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::mailbox;
+use crate::run::panic_message;
+use crate::tasks::RestartDelay;
+
+pub(super) enum State<A: Actor> {
+    Restarting,
+    Running { generation: u64, mailbox: mailbox::Sender<A> },
+    Stopped,
+}
+
+pub(super) struct Supervisor<A: Actor, F> {
+    /// Labels the mailbox metrics, which the instances of one kind share.
+    pub(super) kind: String,
+    pub(super) name: String,
+    pub(super) factory: F,
+    pub(super) max_backoff: Duration,
+    pub(super) state: watch::Sender<State<A>>,
+    pub(super) stop: CancellationToken,
+}
+
+impl<A: Actor<Context = Context<A>>, F: Fn() -> A> Supervisor<A, F> {
+    /// Runs until the actor stops itself, is stopped, or has no address left. Must run on an actor thread.
+    pub(super) async fn run(self) {
+        let mut backoff = RestartDelay::new(self.max_backoff);
+        for generation in 1.. {
+            let started = Instant::now();
+            let Err(panic) = self.run_generation(generation).await else { break };
+            self.state.send_replace(State::Restarting);
+            metrics::counter!("trireme_actor_restarts_total", "actor" => self.name.clone()).increment(1);
+            tracing::error!(actor = self.name, "actor panicked; restarting it: {panic}");
+            tokio::select! {
+                () = tokio::time::sleep(backoff.after(started.elapsed())) => {}
+                () = self.stop_requested() => break,
+            }
+        }
+        self.state.send_replace(State::Stopped);
+    }
+
+    /// Creates the actor and runs it. The error is the message of its panic.
+    async fn run_generation(&self, generation: u64) -> Result<(), String> {
+        let actor =
+            std::panic::catch_unwind(AssertUnwindSafe(&self.factory)).map_err(|panic| panic_message(&*panic))?;
+        let (sender, mailbox) = mailbox::channel(&self.kind);
+        let mut context = Context::new();
+        // actix's own mailbox still carries the messages that the actor sends through `Context::address`.
+        context.set_mailbox_capacity(0);
+        context.spawn(mailbox);
+        self.state.send_replace(State::Running { generation, mailbox: sender });
+        // Use a separate task, so that tokio catches its panics.
+        let mut task = tokio::task::spawn_local(context.into_future(actor));
+        tokio::select! {
+            result = &mut task => match result {
+                Err(error) if error.is_panic() => Err(panic_message(&*error.into_panic())),
+                _ => Ok(()),
+            },
+            () = self.stop_requested() => {
+                task.abort();
+                let _ = task.await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn stop_requested(&self) {
+        tokio::select! {
+            () = self.stop.cancelled() => {}
+            () = self.state.closed() => {}
+        }
+    }
+}
