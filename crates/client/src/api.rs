@@ -7,16 +7,42 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use trireme_service::backoff::Backoff;
 
-use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::context::{self, Effect, Write};
 use crate::decode::decode;
 use crate::error::Error;
 use crate::key::ObjectKey;
-use crate::object::{ApiResource, DynObject, Object};
+use crate::object::{ApiResource, DynObject, Known, MetaObject, Object};
 use crate::params::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use crate::transport::Request;
+
+impl Client {
+    /// The API of a kind, across the cluster.
+    #[must_use]
+    pub fn api<K: Known>(&self) -> Api<K> {
+        Api::new(self.clone(), K::resource(), String::new())
+    }
+
+    /// The API of a kind in one namespace.
+    #[must_use]
+    pub fn namespaced<K: Known>(&self, namespace: impl Into<String>) -> Api<K> {
+        Api::new(self.clone(), K::resource(), namespace.into())
+    }
+
+    /// The API of a resource known at run time. An empty namespace means the whole cluster.
+    #[must_use]
+    pub fn dynamic(&self, resource: &ApiResource, namespace: &str) -> Api<DynObject> {
+        Api::new(self.clone(), resource.clone(), namespace.to_owned())
+    }
+
+    /// Like [`Self::dynamic`], for metadata only.
+    #[must_use]
+    pub fn metadata(&self, resource: &ApiResource, namespace: &str) -> Api<MetaObject> {
+        Api::new(self.clone(), resource.clone(), namespace.to_owned())
+    }
+}
 
 /// An [`Api`] for a resource that is known only at run time.
 pub type DynApi = Api<DynObject>;

@@ -10,16 +10,16 @@ use serde::de::DeserializeOwned;
 use tracing::Instrument as _;
 use trireme_machinery::codec::deep;
 use trireme_machinery::status::cause;
+use trireme_service::backoff::Backoff;
 use trireme_telemetry::attributes::{ERROR_TYPE, HTTP_METHOD, HTTP_STATUS, NAMESPACE, OBJECT, RESOURCE};
 use trireme_telemetry::{Hop, Kind, Parent, SpanExt as _, TraceParent};
 
-use crate::api::Api;
 use crate::config::Config;
 use crate::context::{self, Effect, Write};
 use crate::error::Error;
 use crate::key::ObjectKey;
 use crate::limit::Limiter;
-use crate::object::{ApiResource, DynObject, Known, MetaObject, Object};
+use crate::object::{ApiResource, MetaObject, Object};
 use crate::token::Bearer;
 use crate::transport::grpc::Grpc;
 use crate::transport::rest::Rest;
@@ -43,31 +43,6 @@ struct Inner {
     elsewhere: RwLock<BTreeSet<(String, String)>>,
 }
 
-/// Creates clients that act as service accounts and share one connection.
-#[derive(Debug, Clone)]
-pub struct ServiceAccounts {
-    asker: Client,
-    anonymous: Client,
-}
-
-impl ServiceAccounts {
-    /// A client that acts as this service account, which is created on first use.
-    #[must_use]
-    pub fn client(&self, namespace: &str, name: &str) -> Client {
-        let bearer = Arc::new(Bearer::requested(self.asker.clone(), namespace, name));
-        let like = &self.anonymous.inner;
-        let inner = Inner {
-            rest: like.rest.with_bearer(bearer.clone()),
-            grpc: like.grpc.as_ref().map(|grpc| grpc.with_bearer(bearer.clone())),
-            bearer: Some(bearer),
-            limiter: like.limiter.clone(),
-            config: like.config.clone(),
-            elsewhere: RwLock::default(),
-        };
-        Client { inner: Arc::new(inner) }
-    }
-}
-
 impl Client {
     /// Uses gRPC if the configuration has an endpoint for it, and REST otherwise. It connects lazily.
     ///
@@ -83,14 +58,18 @@ impl Client {
         Ok(Self { inner: Arc::new(Inner { rest, grpc, bearer, limiter, config, elsewhere }) })
     }
 
-    /// Clients that act as service accounts, with tokens that this client requests.
-    ///
-    /// # Errors
-    /// The configuration is invalid.
-    pub fn service_accounts(&self) -> Result<ServiceAccounts, Error> {
-        // A certificate would take precedence over the token.
-        let config = Config { identity: None, token: None, ..self.inner.config.clone() };
-        Ok(ServiceAccounts { asker: self.clone(), anonymous: Client::new(config)? })
+    /// A client with another token, which shares this one's connections and rate limit.
+    pub(crate) fn with_bearer(&self, bearer: Bearer) -> Self {
+        let (like, bearer) = (&self.inner, Arc::new(bearer));
+        let inner = Inner {
+            rest: like.rest.with_bearer(bearer.clone()),
+            grpc: like.grpc.as_ref().map(|grpc| grpc.with_bearer(bearer.clone())),
+            bearer: Some(bearer),
+            limiter: like.limiter.clone(),
+            config: like.config.clone(),
+            elsewhere: RwLock::default(),
+        };
+        Self { inner: Arc::new(inner) }
     }
 
     fn transport(&self, resource: &ApiResource) -> &dyn Transport {
@@ -123,30 +102,6 @@ impl Client {
         self.inner.grpc.as_ref().is_some_and(Transport::fences)
     }
 
-    /// The API of a kind, across the cluster.
-    #[must_use]
-    pub fn api<K: Known>(&self) -> Api<K> {
-        Api::new(self.clone(), K::resource(), String::new())
-    }
-
-    /// The API of a kind in one namespace.
-    #[must_use]
-    pub fn namespaced<K: Known>(&self, namespace: impl Into<String>) -> Api<K> {
-        Api::new(self.clone(), K::resource(), namespace.into())
-    }
-
-    /// The API of a resource known at run time. An empty namespace means the whole cluster.
-    #[must_use]
-    pub fn dynamic(&self, resource: &ApiResource, namespace: &str) -> Api<DynObject> {
-        Api::new(self.clone(), resource.clone(), namespace.to_owned())
-    }
-
-    /// Like [`Self::dynamic`], for metadata only.
-    #[must_use]
-    pub fn metadata(&self, resource: &ApiResource, namespace: &str) -> Api<MetaObject> {
-        Api::new(self.clone(), resource.clone(), namespace.to_owned())
-    }
-
     /// Sends a GET to any REST path, such as discovery, the version or logs.
     ///
     /// # Errors
@@ -166,7 +121,7 @@ impl Client {
 
     /// Waits without a timeout until the API server responds.
     pub async fn wait_until_reachable(&self) {
-        let mut backoff = crate::backoff::Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         let mut told = false;
         while let Err(error) = self.get_path("/version").await {
             if error.code().is_some_and(|c| c == 401 || c == 403) {

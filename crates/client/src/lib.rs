@@ -3,10 +3,13 @@
 //! Everything works over two transports: Trireme's gRPC endpoint, which carries fences, causes and progress, and the REST
 //! API of any Kubernetes.
 //!
-//! An [`Informer`] is a task that alone writes its store; readers get immutable snapshots and subscribers get messages. All
-//! gRPC watches of a client share one stream. A [`claims::ShardLease`] renews, acquires and releases shards. An
-//! [`EventRecorder`] writes events from a bounded queue. A [`Synced`] reports a component's progress. A [`Controller`]
-//! takes keys from its [`WorkQueue`] and runs a [`Reconciler`] on them.
+//! Three kinds of supervised actor own the long-lived state:
+//! - An [`Informer`] alone writes its store. Readers get immutable snapshots, and subscribers get messages.
+//! - A [`ShardLease`] renews, acquires and releases shards.
+//! - A [`Controller`]'s dispatcher owns its queue, and starts a task that runs the [`Reconciler`] for each key.
+//!
+//! They leave requests and decoding to tasks on the runtime that started them. All gRPC watches of a client share one
+//! stream. An [`EventRecorder`] writes events from a bounded queue, and a [`Synced`] reports a component's progress.
 //!
 //! Invariants:
 //! - A subscriber sees every version that the informer saw, once and in order, or the net difference after a relist. It
@@ -17,7 +20,6 @@
 //! - Reconcilers do not handle traces or fences, which are task-local ([`context`]).
 
 mod api;
-pub mod backoff;
 pub mod claims;
 mod client;
 pub mod clock;
@@ -30,6 +32,7 @@ pub mod delegation;
 mod discovery;
 mod error;
 pub mod events;
+mod fence;
 pub mod informer;
 mod key;
 mod limit;
@@ -37,7 +40,9 @@ mod object;
 mod params;
 pub mod placement;
 mod queue;
+mod runtime;
 mod scope;
+mod service_accounts;
 pub mod storage;
 pub mod synced;
 mod tasks;
@@ -50,20 +55,22 @@ pub use api::{Api, DynApi, List};
 #[allow(deprecated, reason = "a released name")]
 pub use claims::Claim;
 pub use claims::ShardLease;
-pub use client::{Client, ServiceAccounts};
+pub use client::Client;
 pub use clock::Clock;
 pub use config::{ClientArgs, Config, Token};
-pub use context::Fence;
-pub use controller::{Action, Controller, ReconcileError, Reconciler};
+pub use controller::{Action, Controller, ControllerHandle, ReconcileError, Reconciler};
 pub use decode::decode;
 pub use discovery::{Discovered, Served};
 pub use error::Error;
 pub use events::{EventRecorder, EventType, SeriesRecorder};
+pub use fence::Fence;
 pub use informer::{Change, Event, Informer, Store, Subscription};
 pub use key::ObjectKey;
 pub use object::{ApiResource, DynObject, Kept, Known, MetaObject, Object, ScopeKind, parse_revision};
 pub use params::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, Propagation};
 pub use queue::{Work, WorkQueue};
+pub use service_accounts::ServiceAccounts;
 pub use synced::Synced;
 pub use tasks::Tasks;
+pub use trireme_service::backoff;
 pub use wake::Wakes;

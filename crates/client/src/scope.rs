@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::sync::watch;
+use tokio_stream::wrappers::WatchStream;
 
 use crate::claims::{Holdings, ShardLease};
 
@@ -24,13 +26,9 @@ impl Scope {
         self.state.borrow().clone()
     }
 
-    /// Waits until the holdings change.
-    pub(crate) async fn changed(&mut self) -> Arc<Holdings> {
-        if self.state.changed().await.is_err() {
-            // They will never change.
-            std::future::pending::<()>().await;
-        }
-        self.state.borrow_and_update().clone()
+    /// The current holdings, and then each change. It never ends.
+    pub(crate) fn changes(&self) -> BoxStream<'static, Arc<Holdings>> {
+        WatchStream::new(self.state.clone()).chain(stream::pending()).boxed()
     }
 
     /// Whether both belong to the same lease.

@@ -6,7 +6,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use trireme_machinery::labels::Selector;
 use trireme_machinery::quantity::Quantity;
 
-use crate::{Object as _, events};
+use crate::events;
+use crate::object::Object as _;
 
 /// Marks a claim whose binding is complete.
 pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";

@@ -1,13 +1,12 @@
 //! What is told about an object stands in the API in the order in which it was told.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Event, ObjectReference, Pod};
 use k8s_openapi::api::events::v1::Event as Modern;
 use serde_json::json;
 use trireme_client::{Client, Clock, Config, EventRecorder, EventType, ListParams, SeriesRecorder};
-use trireme_telemetry::{Guard, Parent, Settings, SpanExt as _};
+use trireme_telemetry::{Parent, SpanExt as _};
 use trireme_testkit::poll;
 
 use crate::{Stage, over_both_doors};
@@ -95,8 +94,7 @@ async fn what_a_scheduler_tells_has_no_last_time(stage: Stage) {
 }
 
 async fn an_event_names_its_trace_where_that_is_wanted(stage: Stage) {
-    static TELEMETRY: OnceLock<Option<Guard>> = OnceLock::new();
-    TELEMETRY.get_or_init(|| trireme_telemetry::init(Settings::new("test")).ok());
+    crate::init_telemetry();
     let config = Config { event_trace_ids: true, ..stage.client.config().clone() };
     let (asked, clock) = (Client::new(config).unwrap(), Clock::system());
     let span = trireme_telemetry::start("sync", Parent::Root, &[]);

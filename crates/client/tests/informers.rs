@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use tokio::time::timeout;
@@ -14,6 +15,9 @@ over_both_doors!(
     lists_then_watches,
     sees_each_version_once_over_cut_connections,
     lists_again_after_a_gap,
+    a_restart_yields_the_differences,
+    a_panic_in_an_index_loses_no_event,
+    subscriptions_close_at_shutdown,
     late_subscribers_get_everything,
     answers_when_it_has_seen_a_revision,
     refreshes_up_to_now,
@@ -118,6 +122,62 @@ async fn lists_again_after_a_gap(stage: Stage) {
     informer.reached(stage.fake.revision()).await;
     replay(&mut events, &mut seen);
     assert_eq!(seen.keys().map(|k| k.name.as_str()).collect::<Vec<_>>(), ["b", "c", "d"]);
+}
+
+async fn a_restart_yields_the_differences(stage: Stage) {
+    for name in ["deleted", "changed", "unchanged"] {
+        stage.fake.put("configmaps", "default", name, "1");
+    }
+    let informer = informer(&stage);
+    let mut events = informer.subscribe();
+    informer.synced().await;
+    let mut seen = BTreeMap::new();
+    assert_eq!(replay(&mut events, &mut seen), 3);
+
+    stage.fake.hold("configmaps");
+    stage.fake.hold_lists(true);
+    stage.fake.remove("configmaps", "default", "deleted");
+    stage.fake.put("configmaps", "default", "changed", "2");
+    stage.fake.put("configmaps", "default", "added", "2");
+    let mut waiting = pin!(informer.reached(stage.fake.revision()));
+    let reached_early = futures::poll!(&mut waiting).is_ready();
+    timeout(TIMEOUT, informer.inject_panic()).await.unwrap();
+    assert!(informer.has_synced());
+    assert!(informer.store().find("default", "unchanged").is_some(), "readers keep the last snapshot");
+
+    stage.fake.hold_lists(false);
+    stage.fake.release();
+    // A watch that was just being opened may have escaped the hold.
+    if !reached_early {
+        timeout(TIMEOUT, waiting).await.unwrap();
+    }
+    assert_eq!(replay(&mut events, &mut seen), 3);
+    assert_eq!(seen.keys().map(|key| key.name.as_str()).collect::<Vec<_>>(), ["added", "changed", "unchanged"]);
+    assert_eq!(informer.store().by_index("text", "2").len(), 2);
+}
+
+async fn a_panic_in_an_index_loses_no_event(stage: Stage) {
+    let first_call = AtomicBool::new(true);
+    let panics_once = move |map: &ConfigMap| {
+        assert!(!first_call.swap(false, Ordering::SeqCst), "injected panic");
+        vec![text(map).to_owned()]
+    };
+    let informer = Informer::builder(&stage.client).index("text", panics_once).start(&stage.tasks);
+    let mut events = informer.subscribe();
+    informer.synced().await;
+    stage.fake.put("configmaps", "default", "a", "1");
+    let event = timeout(TIMEOUT, events.recv()).await.unwrap().unwrap();
+    assert!(matches!(event.change, Change::Added(_)) && !event.initial);
+    assert_eq!(informer.store().by_index("text", "1").len(), 1);
+}
+
+async fn subscriptions_close_at_shutdown(stage: Stage) {
+    let informer = informer(&stage);
+    let mut events = informer.subscribe();
+    informer.synced().await;
+    stage.tasks.shutdown().await;
+    assert!(timeout(TIMEOUT, events.recv()).await.unwrap().is_none());
+    assert!(timeout(TIMEOUT, informer.subscribe().recv()).await.unwrap().is_none());
 }
 
 async fn late_subscribers_get_everything(stage: Stage) {

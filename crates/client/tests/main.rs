@@ -11,14 +11,19 @@ mod fake;
 mod grpc_door;
 mod informers;
 mod rest_door;
+mod restarts;
 mod shards;
 mod synced;
 mod terms;
 mod unreadable;
 mod verbs;
+mod workqueue_metrics;
+
+use std::sync::OnceLock;
 
 use fake::Fake;
 use trireme_client::{Client, Config, Tasks};
+use trireme_telemetry::{Guard, Settings};
 
 /// A way to the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +62,12 @@ async fn connect(door: Door, fake: &Fake) -> Client {
     let config = Config::from_kubeconfig(&file, endpoint).unwrap();
     std::fs::remove_file(&file).unwrap();
     Client::new(config).unwrap()
+}
+
+/// Installs the tracer and the metrics recorder, which all tests share.
+fn init_telemetry() {
+    static TELEMETRY: OnceLock<Option<Guard>> = OnceLock::new();
+    TELEMETRY.get_or_init(|| trireme_telemetry::init(Settings::new("test")).ok());
 }
 
 /// Makes a test of each function for each door.

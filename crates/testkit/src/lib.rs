@@ -6,6 +6,7 @@
 //! - [`installed()`]: the location of the binaries that tests drive a cluster with.
 //! - [`golden()`]: the directory with upstream's protobuf fixtures and API documents.
 //! - [`Collector`]: receives spans over OTLP and groups them by trace.
+//! - [`MockApi`]: an in-memory API server, for testing a service's loop without a cluster.
 //! - [`netns`]: network namespaces as nodes, Pods and neighbours.
 //! - [`poll`]: waits for a condition with a deadline. Nothing here sleeps instead of polling.
 //! - [`ports`]: ports for processes that need theirs before they start.
@@ -15,6 +16,7 @@ mod collector;
 mod golden;
 mod installed;
 pub mod kubectl;
+mod mock_api;
 pub mod netns;
 pub mod poll;
 pub mod ports;
@@ -24,3 +26,4 @@ pub use collector::{Collector, Span};
 pub use golden::golden;
 pub use installed::installed;
 pub use kubectl::Output;
+pub use mock_api::MockApi;

@@ -15,6 +15,17 @@ use nix::sched::{CloneFlags, setns};
 
 use crate::poll::TIMEOUT;
 
+/// Moves the current thread into the namespace with this [path](Namespace::path). An actor's factory calls this to move
+/// the thread that its actor runs on.
+///
+/// # Panics
+/// The namespace cannot be entered.
+pub fn enter(path: &str) {
+    let entered = File::open(path).map_err(anyhow::Error::from);
+    let entered = entered.and_then(|file| Ok(setns(file, CloneFlags::CLONE_NEWNET)?));
+    assert!(entered.is_ok(), "{path}: {entered:?}");
+}
+
 /// A network namespace; removed when dropped.
 #[derive(Debug)]
 pub struct Namespace(String);
@@ -60,9 +71,7 @@ impl Namespace {
     pub fn spawn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
         let path = self.path();
         std::thread::spawn(move || {
-            let entered = File::open(&path).map_err(anyhow::Error::from);
-            let entered = entered.and_then(|file| Ok(setns(file, CloneFlags::CLONE_NEWNET)?));
-            assert!(entered.is_ok(), "{path}: {entered:?}");
+            enter(&path);
             work()
         })
     }

@@ -37,6 +37,8 @@ mod nodes;
 mod protection;
 mod quota;
 mod replicaset;
+#[cfg(test)]
+mod restart_tests;
 mod role_aggregation;
 mod root_ca;
 mod service_account;

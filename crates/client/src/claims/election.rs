@@ -7,16 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use tokio::time::Instant;
 
-use super::holdings::Term;
+use super::holdings::{Holdings, Term};
 use super::leases::{Leases, NAMESPACE, duration, seconds};
 use super::observe::ExpiryTracker;
 use super::overview::Picture;
+use super::protocol::{Protocol, Shared, Trigger};
 use super::record::{GroupSnapshot, Heartbeat, Record, Records as _};
-use super::{Holdings, Names, Settings, Shared};
+use super::settings::{Names, Settings};
 use crate::api::Api;
 use crate::client::Client;
 use crate::error::Error;
@@ -36,7 +38,24 @@ pub(super) struct Election {
     term: Option<Term>,
     /// When the last successful renewal was sent.
     renewed: Instant,
+    next_poll: Instant,
     silences: ExpiryTracker,
+}
+
+#[async_trait::async_trait]
+impl Protocol for Election {
+    async fn step(&mut self, trigger: Trigger) {
+        if trigger != Trigger::Shutdown {
+            return self.poll().await;
+        }
+        if tokio::time::timeout(Duration::from_secs(2), self.give_back()).await.is_err() {
+            tracing::debug!(claim = self.name(), "timed out releasing the leader lease");
+        }
+    }
+
+    fn next_trigger(&self) -> BoxFuture<'static, Trigger> {
+        self.shared.trigger(self.next_poll, std::future::pending())
+    }
 }
 
 impl Election {
@@ -55,6 +74,7 @@ impl Election {
             record: None,
             term: None,
             renewed: Instant::now(),
+            next_poll: Instant::now(),
             silences: ExpiryTracker::new(settings.duration),
             settings,
         }
@@ -64,37 +84,22 @@ impl Election {
         self.settings.names.group()
     }
 
-    pub(super) async fn run(mut self) {
-        let interval = self.settings.duration / 5;
-        let shutdown = self.shared.shutdown.clone();
-        let mut next = Instant::now();
-        loop {
-            tokio::select! {
-                biased;
-                () = shutdown.cancelled() => break,
-                () = tokio::time::sleep_until(next) => {}
-                Some(()) = self.shared.doubts.recv() => {}
-            }
-            let began = Instant::now();
-            let limit = interval.max(Duration::from_millis(500));
-            let failure = match tokio::time::timeout(limit, self.round()).await {
-                Ok(round) => round.err(),
-                Err(_) => Some(Error::disconnected("no answer in time")),
-            };
-            if let Some(error) = failure {
-                tracing::debug!(claim = self.name(), %error, "leader election round failed");
-            }
-            // Well before another may take over.
-            if self.renewed.elapsed() > self.settings.duration * 2 / 3 {
-                self.lose("failed to renew lease");
-            }
-            // A standby polls often enough that one late response does not restart its expiry timer.
-            next = began + if self.term.is_some() { interval } else { interval / 2 };
+    async fn poll(&mut self) {
+        let (began, interval) = (Instant::now(), self.settings.duration / 5);
+        let limit = interval.max(Duration::from_millis(500));
+        let failure = match tokio::time::timeout(limit, self.round()).await {
+            Ok(round) => round.err(),
+            Err(_) => Some(Error::disconnected("request timed out")),
+        };
+        if let Some(error) = failure {
+            tracing::debug!(claim = self.name(), %error, "leader election round failed");
         }
-        let limit = Duration::from_secs(2);
-        if tokio::time::timeout(limit, self.give_back()).await.is_err() {
-            tracing::debug!(claim = self.name(), "timed out releasing the leader lease");
+        // Well before another may take over.
+        if self.renewed.elapsed() > self.settings.duration * 2 / 3 {
+            self.lose("failed to renew lease");
         }
+        // A standby polls often enough that one late response does not restart its expiry timer.
+        self.next_poll = began + if self.term.is_some() { interval } else { interval / 2 };
     }
 
     async fn round(&mut self) -> Result<(), Error> {
@@ -108,7 +113,7 @@ impl Election {
         }
         self.silences.read(&others, asked, Instant::now());
         if others.keys().any(|other| !self.silences.is_gone(other)) {
-            self.lose("there is a worker that claims with fences");
+            self.lose("another worker is active");
             return Ok(());
         }
         for (worker, sign) in &fenced {
@@ -123,7 +128,7 @@ impl Election {
         if self.term.is_none() {
             // The record changes with every renewal, so the epoch is the revision of the first write.
             let epoch = written.revision();
-            tracing::info!(claim = self.name(), identity = %self.identity, epoch, "leading");
+            tracing::info!(claim = self.name(), identity = %self.identity, epoch, "acquired the leader lease");
             self.term = Some(Term::new(epoch));
             self.publish();
         }

@@ -8,8 +8,8 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use trireme_machinery::shard::{self, Range};
 
-use super::Names;
-use crate::context::Fence;
+use super::settings::Names;
+use crate::fence::Fence;
 
 /// The shards that a worker holds at one moment, each with its epoch: the revision of its lease record.
 #[derive(Debug, Clone, PartialEq)]
@@ -104,6 +104,9 @@ impl Holdings {
     /// The shard of a partition key ([`shard::place`]).
     #[must_use]
     pub fn shard_of(&self, place: &str) -> u32 {
+        if self.shards == 1 {
+            return 0;
+        }
         // The last shard whose first hash, rounded down, does not exceed the key's.
         let above = (u128::from(shard::hash(place)) + 1) * u128::from(self.shards);
         u32::try_from((above - 1) >> 64).unwrap_or(0)

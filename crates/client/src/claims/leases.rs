@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use trireme_machinery::shard::{Range, SELECTOR};
 
 use super::record::{GroupSnapshot, Heartbeat, Keys, Move, Record, Records};
-use super::{MOST_SHARDS, Names, Settings};
+use super::settings::{MOST_SHARDS, Names, Settings};
 use crate::api::Api;
 use crate::client::Client;
 use crate::clock::Clock;

@@ -26,131 +26,38 @@
 mod actor;
 mod balance;
 mod election;
-mod holdings;
+pub(crate) mod holdings;
 mod leases;
+mod manager;
 mod observe;
 mod overview;
+mod protocol;
 mod record;
+mod settings;
 #[cfg(test)]
 mod simulation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
+use trireme_service::actor::Address;
 use uuid::Uuid;
 
+use self::actor::LeaseActor;
+use self::election::Election;
+use self::leases::Leases;
+use self::manager::LeaseManager;
+use self::protocol::{Protocol, Shared};
+use self::settings::Names;
 use crate::client::Client;
-use crate::clock::Clock;
-use crate::context;
+use crate::runtime::StopOnDrop;
 use crate::tasks::Tasks;
 
 pub use holdings::{Hold, Holdings};
 pub use overview::{Overview, ShardOverview, WorkerOverview};
-
-/// The settings of a shard lease.
-#[derive(Debug, Clone)]
-pub struct Settings {
-    names: Names,
-    /// The shard count, unless the group already has one.
-    shards: u32,
-    /// Only workers with the same value share shards.
-    sort: Arc<str>,
-    /// First part of the worker's identity, usually the host name.
-    host: String,
-    /// The lease duration.
-    duration: Duration,
-    /// The clock.
-    clock: Clock,
-}
-
-/// The maximum number of shards.
-const MOST_SHARDS: u32 = 4096;
-
-/// Marks workers that share with no other.
-const ALONE: &str = "alone";
-
-/// The names of the lease records, which are Leases in kube-system.
-#[derive(Debug, Clone)]
-enum Names {
-    /// One record with this name.
-    Single(String),
-    /// One record per shard: this prefix and the shard's number.
-    Shards(String),
-}
-
-impl Names {
-    fn group(&self) -> &str {
-        match self {
-            Self::Single(name) | Self::Shards(name) => name,
-        }
-    }
-
-    fn record(&self, shard: u32) -> String {
-        match self {
-            Self::Single(name) => name.clone(),
-            Self::Shards(group) => format!("{group}-{shard}"),
-        }
-    }
-
-    fn shard(&self, record: &str) -> Option<u32> {
-        match self {
-            Self::Single(name) => (name == record).then_some(0),
-            Self::Shards(group) => record.strip_prefix(group)?.strip_prefix('-')?.parse().ok(),
-        }
-    }
-}
-
-impl Settings {
-    /// A lease on a single shard that covers everything. Its record has this name, such as "trireme-scheduler-0".
-    #[must_use]
-    pub fn single(name: impl Into<String>, host: impl Into<String>) -> Self {
-        Self::new(Names::Single(name.into()), 1, host.into())
-    }
-
-    /// Leases on a share of this group's shards. The cluster's first worker fixes the shard count, and later ones
-    /// ignore `shards`.
-    #[must_use]
-    pub fn sharded(group: impl Into<String>, shards: u32, host: impl Into<String>) -> Self {
-        Self::new(Names::Shards(group.into()), shards.clamp(1, MOST_SHARDS), host.into())
-    }
-
-    fn new(names: Names, shards: u32, host: String) -> Self {
-        Self { names, shards, sort: Arc::default(), host, duration: Duration::from_secs(10), clock: Clock::system() }
-    }
-
-    /// Shares only with workers that pass the same value, since a shard's holder does all the work in it. Other workers
-    /// wait until the earlier ones have exited.
-    #[must_use]
-    pub fn doing(mut self, what: &str) -> Self {
-        self.sort = what.into();
-        self
-    }
-
-    /// Disables sharing: one worker holds everything, and the others stand by.
-    #[must_use]
-    pub fn alone(self) -> Self {
-        self.doing(ALONE)
-    }
-
-    /// Sets the lease duration.
-    #[must_use]
-    pub fn duration(mut self, duration: Duration) -> Self {
-        self.duration = duration.max(Duration::from_millis(400));
-        self
-    }
-}
-
-/// The state shared by the task and its handles.
-struct Shared {
-    state: watch::Sender<Arc<Holdings>>,
-    overview: watch::Sender<Arc<overview::Picture>>,
-    keys: watch::Receiver<Arc<record::Keys>>,
-    doubts: mpsc::Receiver<()>,
-    shutdown: CancellationToken,
-}
+pub use settings::Settings;
 
 /// A handle to a worker's shard leases.
 #[derive(Debug, Clone)]
@@ -160,7 +67,9 @@ pub struct ShardLease {
     state: watch::Receiver<Arc<Holdings>>,
     overview: watch::Receiver<Arc<overview::Picture>>,
     keys: watch::Sender<Arc<record::Keys>>,
-    doubts: mpsc::Sender<()>,
+    doubts: Arc<Notify>,
+    /// `None` if a test controls the holdings.
+    actor: Option<Address<LeaseActor>>,
 }
 
 /// The former name of [`ShardLease`].
@@ -174,26 +83,37 @@ impl ShardLease {
         let identity: Arc<str> = format!("{}_{}", settings.host, Uuid::new_v4()).into();
         let shards = if client.fences() { settings.shards } else { 1 };
         let (claim, shared) = Self::new(&settings.names, identity.clone(), shards, tasks.token());
-        // Not under `run_until_cancelled`: shards are released at shutdown, so that the next worker need not wait.
-        if client.fences() {
-            let records = leases::Leases::new(client, &claim.names, &settings);
-            let actor = actor::Actor::new(records, &settings, identity, shared);
-            tasks.spawn_to_end("claim", context::untraced(actor.run()));
-        } else {
-            let election = election::Election::new(client, settings, identity, shared);
-            tasks.spawn_to_end("claim", context::untraced(election.run()));
-        }
-        claim
+        let (client, names) = (client.clone(), claim.names.clone());
+        let create = move |shared, restarted| -> Box<dyn Protocol> {
+            if !client.fences() {
+                return Box::new(Election::new(&client, settings.clone(), identity.clone(), shared));
+            }
+            let records = Leases::new(&client, &names, &settings);
+            let manager = LeaseManager::new(records, &settings, identity.clone(), shared);
+            Box::new(if restarted { manager.restarted() } else { manager })
+        };
+        let actor = LeaseActor::spawn(claim.names.group(), shared, create);
+        // Shutdown waits until the actor has released the shards, so that the next worker need not wait for an expiry.
+        let guard = StopOnDrop(actor.clone());
+        tasks.spawn_to_end("claim", async move { guard.stopped().await });
+        Self { actor: Some(actor), ..claim }
     }
 
     fn new(names: &Names, identity: Arc<str>, shards: u32, shutdown: &CancellationToken) -> (Self, Shared) {
         let (publish, state) = watch::channel(Arc::new(Holdings::new(shards, [])));
         let (show, overview) = watch::channel(Arc::default());
         let (keys, told) = watch::channel(Arc::default());
-        let (doubts, receiver) = mpsc::channel(1);
-        let claim = Self { names: Arc::new(names.clone()), identity, state, overview, keys, doubts };
-        let shared =
-            Shared { state: publish, overview: show, keys: told, doubts: receiver, shutdown: shutdown.clone() };
+        let doubts = Arc::new(Notify::new());
+        let claim = Self {
+            names: Arc::new(names.clone()),
+            identity,
+            state,
+            overview,
+            keys,
+            doubts: doubts.clone(),
+            actor: None,
+        };
+        let shared = Shared { state: publish, overview: show, keys: told, doubts, shutdown: shutdown.clone() };
         (claim, shared)
     }
 
@@ -238,7 +158,7 @@ impl ShardLease {
                 return hold;
             }
             if state.changed().await.is_err() {
-                // The task has exited, so the component is shutting down.
+                // The actor has stopped, so the component is shutting down.
                 std::future::pending::<()>().await;
             }
         }
@@ -247,7 +167,7 @@ impl ShardLease {
     /// A write was fenced off: read the records again at once.
     pub fn doubt(&self) {
         metrics::counter!("trireme_claims_refused_total", "claims" => self.names.group().to_owned()).increment(1);
-        let _ = self.doubts.try_send(());
+        self.doubts.notify_one();
     }
 
     /// Reports the key counts of held shards, by which workers balance. Pass only shards that were counted in full; the
@@ -261,5 +181,12 @@ impl ShardLease {
     pub fn overview(&self) -> Overview {
         let picture = self.overview.borrow().clone();
         picture.overview(self.names.group(), &self.identity)
+    }
+
+    /// Makes the lease's actor panic, and waits until it has been restarted. Tests of recovery use this.
+    pub async fn inject_panic(&self) {
+        if let Some(actor) = &self.actor {
+            actor.inject_panic().await;
+        }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+use super::settings::ALONE;
 use crate::error::Error;
 
 /// How many keys there are, by shard.
@@ -34,7 +35,7 @@ impl GroupSnapshot {
     pub(super) fn senior(&self, identity: &Arc<str>, sort: &str, own: bool) -> Option<&Arc<str>> {
         let age = |worker: &Arc<str>| self.workers.get(worker).map(|sign| (sign.since, worker.clone()));
         let mine = age(identity).filter(|_| own);
-        let shares = |other: &Heartbeat| *other.sort == *sort && sort != super::ALONE;
+        let shares = |other: &Heartbeat| *other.sort == *sort && sort != ALONE;
         let others = self.workers.iter().filter(|(worker, sign)| *worker != identity && !shares(sign));
         others.map(|(worker, _)| worker).find(|worker| mine.is_none() || age(worker) < mine)
     }
@@ -130,6 +131,6 @@ mod tests {
         // It is as old as the incompatible worker, and both must agree on which one yields.
         assert_eq!((senior("c", "all", true), senior("d", "some", true)), (Some("b"), Some("a")));
         assert_eq!((senior("new", "all", false), senior("new", "some", false)), (Some("b"), Some("a")));
-        assert_eq!(senior("new", super::super::ALONE, false), Some("a"));
+        assert_eq!(senior("new", ALONE, false), Some("a"));
     }
 }

@@ -4,57 +4,40 @@
 //! With a shard lease, work on a shard starts once it is held and every informer has caught up. When it is lost, its keys
 //! are dropped and the other shards continue. All shards share one queue and one concurrency limit. A controller without
 //! shards waits; it never exits by itself.
+//!
+//! A key passes through three stages: [`triggers`] turn informer events into keys, the [`dispatcher`] actor queues them, and
+//! the [`executor`] reconciles each in a task of its own.
 
-mod engine;
+mod backlog;
+mod dispatcher;
+mod executor;
+mod queue_metrics;
 mod reactions;
+mod reconciler;
 mod source;
 mod terms;
+mod triggers;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio_util::sync::CancellationToken;
+use trireme_service::actor::Address;
+
+use self::dispatcher::Dispatcher;
+use self::executor::Executor;
+use self::source::{FromInformer, Source, Sources, Wakened};
+use self::triggers::Triggers;
 use crate::claims::ShardLease;
 use crate::clock::Clock;
-use crate::error::Error;
 use crate::informer::{Change, Informer};
 use crate::key::ObjectKey;
 use crate::object::Kept;
 use crate::queue::WorkQueue;
-use source::{FromInformer, Source, Wakened};
+use crate::runtime::StopOnDrop;
+use crate::scope::Scope;
 
-/// When to reconcile the key next.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
-    /// At its next change.
-    Done,
-    /// After this time, or at its next change.
-    RequeueAfter(Duration),
-}
-
-/// A failed reconciliation. The key is retried with backoff.
-#[derive(Debug, thiserror::Error)]
-pub enum ReconcileError {
-    /// A call failed.
-    #[error(transparent)]
-    Call(#[from] Error),
-    /// Any other failure.
-    #[error("{0}")]
-    Other(String),
-}
-
-impl ReconcileError {
-    /// An error from a message.
-    pub fn other(why: impl std::fmt::Display) -> Self {
-        ReconcileError::Other(why.to_string())
-    }
-}
-
-/// Drives the cluster towards an object's desired state. It must be level-triggered and idempotent.
-#[async_trait::async_trait]
-pub trait Reconciler: Send + Sync + 'static {
-    /// Reconciles one key.
-    async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError>;
-}
+pub use reconciler::{Action, ReconcileError, Reconciler};
 
 /// A controller's configuration.
 pub struct Controller {
@@ -190,7 +173,7 @@ impl Controller {
         self
     }
 
-    /// The queue, to add keys from elsewhere.
+    /// A queue for adding keys from elsewhere. They move to the controller's own queue as soon as they are due.
     #[must_use]
     pub fn queue(&self) -> WorkQueue<ObjectKey> {
         self.queue.clone()
@@ -198,6 +181,40 @@ impl Controller {
 
     /// Runs with this many concurrent reconciliations, until dropped.
     pub async fn run(self, workers: usize, reconciler: Arc<dyn Reconciler>) {
-        engine::Engine::new(self, workers, reconciler).run().await;
+        self.start(workers, reconciler).1.await;
+    }
+
+    /// Like [`Self::run`], and also returns a handle to the running controller.
+    pub fn start(
+        self,
+        workers: usize,
+        reconciler: Arc<dyn Reconciler>,
+    ) -> (ControllerHandle, impl Future<Output = ()> + Send + use<>) {
+        let Self { name, sources, queue, claim, clock, trace_window, resync, quiet, patience, always } = self;
+        let scope = Scope::of(claim.as_ref());
+        let sources = Arc::new(Sources { controller: name, all: sources, scope, sync_timeout: patience });
+        let stopped = CancellationToken::new();
+        let executor = Executor { name, claim, sources: sources.clone(), reconciler, clock, trace_window, quiet };
+        let dispatcher = Dispatcher::spawn(executor, workers.max(1), stopped.clone());
+        let triggers = Triggers { sources, dispatcher: dispatcher.clone(), external: queue, always, resync };
+        let guards = (stopped.drop_guard(), StopOnDrop(dispatcher.clone()));
+        let running = async move {
+            let _guards = guards;
+            triggers.run().await;
+        };
+        (ControllerHandle { dispatcher }, running)
+    }
+}
+
+/// A handle to a running controller. It does not keep the controller running.
+#[derive(Debug, Clone)]
+pub struct ControllerHandle {
+    dispatcher: Address<Dispatcher>,
+}
+
+impl ControllerHandle {
+    /// Makes the controller's actor panic, and waits until it has been restarted. Tests of recovery use this.
+    pub async fn inject_panic(&self) {
+        self.dispatcher.inject_panic().await;
     }
 }

@@ -1,32 +1,97 @@
-//! A type-erased informer that triggers a controller's keys or is read by its reconciler.
+//! The type-erased informers that trigger a controller's keys or are read by its reconciler.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::{BoxFuture, join_all};
+use futures::stream::{self, BoxStream, StreamExt as _};
+use tokio::sync::Notify;
 use trireme_telemetry::Hop;
 
+use super::terms::Shard;
 use crate::context::{Effect, Write};
 use crate::informer::{Change, Informer};
 use crate::key::ObjectKey;
 use crate::object::Kept;
+use crate::queue::Work;
 use crate::scope::Scope;
 use crate::wake::Wakes;
 
-use super::terms::Terms;
+/// The maximum number of events whose keys go into one message to the dispatcher.
+const EVENTS_PER_BATCH: usize = 256;
 
 type Keys<K> = Arc<dyn Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync>;
-type Wait<'a, T = ()> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+type Wait<'a> = BoxFuture<'a, ()>;
 
-/// Queues the keys of changes until it is dropped.
-pub(super) struct Listening(pub(super) Wait<'static>);
+/// All sources of a controller.
+pub(super) struct Sources {
+    pub(super) controller: &'static str,
+    pub(super) all: Vec<Box<dyn Source>>,
+    pub(super) scope: Scope,
+    pub(super) sync_timeout: Option<Duration>,
+}
+
+impl Sources {
+    /// Waits until all have reached the shard's epoch, or the sync timeout has passed.
+    pub(super) async fn synced(&self, (shard, epoch): Shard) -> Shard {
+        let synced = join_all(self.all.iter().map(|source| source.fresh(&self.scope, shard, epoch)));
+        if !self.within_sync_timeout(synced).await {
+            let controller = self.controller;
+            tracing::warn!(controller, "some informers did not sync in time; continuing without them");
+        }
+        (shard, epoch)
+    }
+
+    /// Waits for everything written before the call, or until the sync timeout has passed.
+    pub(super) async fn refreshed(&self) {
+        self.within_sync_timeout(join_all(self.all.iter().map(|source| source.refreshed()))).await;
+    }
+
+    /// Waits until all that can see these writes have seen them.
+    pub(super) async fn observed(&self, writes: &[Write]) {
+        for write in writes {
+            join_all(self.all.iter().map(|source| source.saw(write))).await;
+        }
+    }
+
+    /// Returns false if the timeout passed first.
+    async fn within_sync_timeout(&self, wait: impl Future) -> bool {
+        match self.sync_timeout {
+            Some(timeout) => tokio::time::timeout(timeout, wait).await.is_ok(),
+            None => {
+                wait.await;
+                true
+            }
+        }
+    }
+}
+
+/// Keys for the dispatcher, in order and without duplicates, since many objects may queue the same key.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) work: Vec<Work<ObjectKey>>,
+    positions: HashMap<ObjectKey, usize>,
+}
+
+impl Batch {
+    pub(super) fn add(&mut self, key: ObjectKey, wakes: Wakes) {
+        match self.positions.get(&key) {
+            Some(position) => self.work[*position].wakes.merge(wakes),
+            None => {
+                self.positions.insert(key.clone(), self.work.len());
+                self.work.push(Work { key, wakes });
+            }
+        }
+    }
+}
 
 /// A type-erased informer.
 pub(super) trait Source: Send + Sync {
-    /// Subscribes to changes.
-    fn listen(&self, terms: Arc<Terms>) -> Wait<'_, Listening>;
-    /// Visits the keys of all objects in the selected shards, with each object's cause.
-    fn each(&self, scope: &Scope, is_meant: &dyn Fn(&ObjectKey) -> bool, wake: &dyn Fn(ObjectKey, Wakes));
+    /// The keys of all changes from now on. `missed` is notified if some had to be dropped.
+    fn listen(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch>;
+    /// Adds the keys of all objects in the selected shards, with each object's cause.
+    fn each(&self, scope: &Scope, is_meant: &dyn Fn(&ObjectKey) -> bool, batch: &mut Batch);
     /// Waits until it has seen everything written before a shard was acquired.
     fn fresh<'a>(&'a self, scope: &'a Scope, shard: u32, epoch: i64) -> Wait<'a>;
     /// Waits for everything written before the call.
@@ -57,23 +122,20 @@ impl<K: Kept> FromInformer<K> {
 }
 
 impl<K: Kept> Source for FromInformer<K> {
-    fn listen(&self, terms: Arc<Terms>) -> Wait<'_, Listening> {
-        Box::pin(async move {
-            let keys = match &self.wakened {
-                Wakened::None => return Listening(Box::pin(std::future::pending())),
-                Wakened::All(keys) | Wakened::ByNews(keys) => keys.clone(),
-            };
-            let mut news = self.informer.news(&terms.missed).await;
-            Listening(Box::pin(async move {
-                while let Some(event) = news.recv().await {
-                    keys(&event.change).into_iter().for_each(|key| terms.wake(key, event.cause));
-                }
-                std::future::pending().await
-            }))
-        })
+    fn listen(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch> {
+        let (Wakened::All(keys) | Wakened::ByNews(keys)) = &self.wakened else { return stream::empty().boxed() };
+        let keys = keys.clone();
+        let batches = self.informer.news(missed).into_stream().ready_chunks(EVENTS_PER_BATCH).map(move |events| {
+            let mut batch = Batch::default();
+            for event in events {
+                keys(&event.change).into_iter().for_each(|key| batch.add(key, event.cause.into()));
+            }
+            batch
+        });
+        batches.boxed()
     }
 
-    fn each(&self, scope: &Scope, is_meant: &dyn Fn(&ObjectKey) -> bool, wake: &dyn Fn(ObjectKey, Wakes)) {
+    fn each(&self, scope: &Scope, is_meant: &dyn Fn(&ObjectKey) -> bool, batch: &mut Batch) {
         let Wakened::All(keys) = &self.wakened else { return };
         // An object in a shard queues keys of that shard.
         let is_parted = self.informer.is_within(scope);
@@ -83,7 +145,7 @@ impl<K: Kept> Source for FromInformer<K> {
             }
             let keys = keys(&Change::Added(entry.object.clone()));
             let cause = entry.cause.over(Hop::Informer);
-            keys.into_iter().filter(|key| is_meant(key)).for_each(|key| wake(key, cause.into()));
+            keys.into_iter().filter(|key| is_meant(key)).for_each(|key| batch.add(key, cause.into()));
         });
     }
 

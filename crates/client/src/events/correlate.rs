@@ -1,16 +1,20 @@
 //! Decides whether an event is created, counted, aggregated with similar ones or dropped. No I/O.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
+use governor::clock::FakeRelativeClock;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
+
+use crate::limit::{self, Bucket};
 
 /// From this many similar events (same object, type and reason) within the interval, they are aggregated.
 const SIMILAR: usize = 10;
 const SIMILAR_SECONDS: i64 = 600;
 /// The burst of events per object. One more is allowed every five minutes.
-const BURST: f64 = 25.0;
-const REFILL_SECONDS: f64 = 300.0;
+const BURST: u32 = 25;
+const REFILL: Duration = Duration::from_secs(300);
 /// The size of the caches.
 const REMEMBERED: usize = 4096;
 
@@ -62,17 +66,14 @@ struct Counted {
     count: i32,
 }
 
-#[derive(Debug)]
-struct Bucket {
-    tokens: f64,
-    at: Timestamp,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Correlator {
     similar: HashMap<Key, Similar>,
     counted: HashMap<(Key, String), Counted>,
-    buckets: HashMap<String, Bucket>,
+    buckets: HashMap<String, Bucket<FakeRelativeClock>>,
+    /// The buckets' clock. It follows the events' timestamps, since events may wait in a queue.
+    clock: FakeRelativeClock,
+    previous_event: Option<Timestamp>,
 }
 
 impl Correlator {
@@ -98,7 +99,7 @@ impl Correlator {
         } else {
             (text.to_owned(), text.to_owned())
         };
-        if !self.may_tell(&key.object, now) {
+        if !self.take_token(&key.object, now) {
             return None;
         }
         let known = self.counted.get(&(key.clone(), counted_as.clone()));
@@ -115,16 +116,12 @@ impl Correlator {
         self.counted.insert((key.clone(), told.counted_as.clone()), Counted { name, count: told.count });
     }
 
-    fn may_tell(&mut self, object: &str, now: Timestamp) -> bool {
-        let bucket = self.buckets.entry(object.to_owned()).or_insert(Bucket { tokens: BURST, at: now });
-        let passed = now.duration_since(bucket.at).as_secs_f64().max(0.0);
-        bucket.tokens = (bucket.tokens + passed / REFILL_SECONDS).min(BURST);
-        bucket.at = now;
-        if bucket.tokens < 1.0 {
-            return false;
+    fn take_token(&mut self, object: &str, now: Timestamp) -> bool {
+        if let Some(previous) = self.previous_event.replace(now) {
+            self.clock.advance(Duration::try_from(now.duration_since(previous)).unwrap_or_default());
         }
-        bucket.tokens -= 1.0;
-        true
+        let new_bucket = || limit::bucket(REFILL, BURST, self.clock.clone());
+        self.buckets.entry(object.to_owned()).or_insert_with(new_bucket).check().is_ok()
     }
 
     /// The caches are only an optimization, so they are cleared when full.

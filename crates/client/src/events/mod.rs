@@ -4,62 +4,30 @@
 //! object are rate-limited. Callers never wait. An event is dropped if it cannot be written in time or the queue is full,
 //! and `trireme_events_dropped_total` counts both cases.
 
+mod common;
 mod correlate;
 mod name;
 mod series;
-
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 use tracing::Instrument as _;
-use trireme_telemetry::{Parent, TraceParent};
+use trireme_telemetry::TraceParent;
 
-use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::clock::Clock;
 use crate::error::Error;
 use crate::object::Known;
 use crate::params::{Patch, PatchParams, PostParams};
 use crate::tasks::Tasks;
+pub use common::{EventType, reference};
 pub use series::SeriesRecorder;
 
+use common::{Tries, WAITING, annotations, dropped, namespace_of, span_of, tell_refusal};
 use correlate::{Correlation, Correlator};
-
-/// The annotation with an event's trace ID, if that is enabled.
-const TRACE_ID: &str = "trireme.dev/trace-id";
-/// The queue's capacity. Further events are dropped.
-const WAITING: usize = 1000;
-/// How long an event that the server rejects may block the queue. The fault is probably its own, and the next may
-/// succeed.
-const FAILING: Duration = Duration::from_secs(5);
-/// How long to retry while the server is unreachable: upstream's twelve attempts, ten seconds apart.
-const AWAY: Duration = Duration::from_secs(120);
-
-/// The type of an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EventType {
-    /// Expected behavior.
-    Normal,
-    /// A possible problem.
-    Warning,
-}
-
-impl EventType {
-    /// The name in the API.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            EventType::Normal => "Normal",
-            EventType::Warning => "Warning",
-        }
-    }
-}
 
 #[derive(Debug)]
 struct Message {
@@ -116,21 +84,6 @@ impl EventRecorder {
         if self.send.try_send(message).is_err() {
             dropped();
         }
-    }
-}
-
-/// The reference of an object.
-#[must_use]
-pub fn reference<K: Known>(object: &K) -> ObjectReference {
-    let (resource, meta) = (K::resource(), object.meta());
-    ObjectReference {
-        api_version: Some(resource.api_version()),
-        kind: Some(resource.kind),
-        namespace: meta.namespace.clone(),
-        name: meta.name.clone(),
-        uid: meta.uid.clone(),
-        resource_version: meta.resource_version.clone(),
-        field_path: None,
     }
 }
 
@@ -212,95 +165,5 @@ impl Writer {
             ..Event::default()
         };
         events.create(&PostParams::default(), &event).await
-    }
-}
-
-/// Events about cluster-scoped objects go to the default namespace.
-fn namespace_of(object: &ObjectReference) -> String {
-    object.namespace.clone().filter(|n| !n.is_empty()).unwrap_or_else(|| "default".to_owned())
-}
-
-/// The annotations that link an event to its span.
-fn annotations(client: &Client, span: Option<TraceParent>) -> BTreeMap<String, String> {
-    let named = span.filter(|_| client.config().event_trace_ids);
-    named.map(|span| (TRACE_ID.to_owned(), span.trace_id().to_string())).into_iter().collect()
-}
-
-/// A span in the trace of the recording operation, if it has one.
-fn span_of(parent: Option<TraceParent>) -> tracing::Span {
-    match parent {
-        Some(parent) => trireme_telemetry::start("record event", Parent::Remote(parent), &[]),
-        None => tracing::Span::none(),
-    }
-}
-
-fn dropped() {
-    metrics::counter!("trireme_events_dropped_total").increment(1);
-}
-
-/// The attempts to write one event.
-struct Tries {
-    began: Instant,
-    wait: Backoff,
-    tried: u32,
-}
-
-impl Tries {
-    fn begin() -> Self {
-        let wait = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-        Self { began: Instant::now(), wait, tried: 0 }
-    }
-
-    /// Limits one attempt, so that an unresponsive server blocks no longer than a failing one.
-    async fn limit<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        tokio::time::timeout(FAILING, call).await.unwrap_or_else(|_| Err(Error::disconnected("no answer")))
-    }
-
-    /// Waits before the next attempt. Returns false if the event is dropped instead.
-    async fn again(&mut self, error: &Error, reason: &str) -> bool {
-        self.tried += 1;
-        let (patience, wait) = (if error.status().is_some() { FAILING } else { AWAY }, self.wait.wait());
-        if self.began.elapsed() + wait > patience {
-            tracing::info!(%error, reason, tried = self.tried, "dropped an event");
-            dropped();
-            return false;
-        }
-        tokio::time::sleep(wait).await;
-        true
-    }
-}
-
-/// Logs a rejection, except by a terminating namespace, which is expected.
-fn tell_refusal(error: &Error, reason: &str) {
-    if !error.is_namespace_terminating() && !error.is_not_found() {
-        tracing::info!(%error, reason, "the API server rejected an event");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use trireme_machinery::status::Status;
-
-    use super::*;
-
-    async fn given_up_after(error: impl Fn() -> Error) -> Duration {
-        let begun = Instant::now();
-        let mut tries = Tries::begin();
-        while tries.again(&error(), "Reason").await {}
-        begun.elapsed()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_event_that_fails_holds_nobody_up_for_long() {
-        let failing = given_up_after(|| Status::internal("no").into()).await;
-        assert!(failing <= FAILING && failing > FAILING / 4, "{failing:?}");
-        let away = given_up_after(|| Error::disconnected("gone")).await;
-        assert!(
-            away <= AWAY && away > AWAY - Duration::from_secs(20),
-            "a restart of the server is waited for: {away:?}"
-        );
-        let tries = Tries::begin();
-        let silent = tries.limit(std::future::pending::<Result<(), Error>>());
-        assert!(silent.await.unwrap_err().is_outcome_unknown());
     }
 }

@@ -14,7 +14,8 @@ use tokio::sync::mpsc;
 use tracing::Instrument as _;
 use trireme_telemetry::TraceParent;
 
-use super::{EventType, Tries, WAITING, annotations, dropped, name, namespace_of, reference, span_of, tell_refusal};
+use super::common::{EventType, Tries, WAITING, annotations, dropped, namespace_of, reference, span_of, tell_refusal};
+use super::name;
 use crate::client::Client;
 use crate::clock::Clock;
 use crate::error::Error;

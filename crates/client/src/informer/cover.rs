@@ -38,6 +38,19 @@ impl Cover {
         Self { held, shards: BTreeMap::new(), revision: UNSYNCED }
     }
 
+    /// The cover of an informer that has listed the `covered` shards and watched them up to `revision`.
+    pub(super) fn resume(covered: Arc<Holdings>, revision: i64) -> Self {
+        let shards: Vec<Since> = covered.iter().collect();
+        let mut cover = Self::new(covered);
+        cover.list(&shards, revision);
+        cover
+    }
+
+    /// Whether there is no shard to list or watch.
+    pub(super) fn is_empty(&self) -> bool {
+        self.shards.is_empty() && self.held.iter().next().is_none()
+    }
+
     pub(super) fn revision(&self) -> i64 {
         self.revision
     }
@@ -85,7 +98,7 @@ impl Cover {
 
     /// The shard of a partition key.
     pub(super) fn shard_of(&self, place: &str) -> u32 {
-        if self.held.shards() == 1 { 0 } else { self.held.shard_of(place) }
+        self.held.shard_of(place)
     }
 
     pub(super) fn has(&self, shard: u32) -> bool {

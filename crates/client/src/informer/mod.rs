@@ -1,26 +1,33 @@
 //! Informers: local caches of the objects of a selection.
 //!
-//! One task lists and watches. Readers get immutable snapshots, and subscribers get each change once and in order, with its
+//! A supervised actor lists and watches. Readers get immutable snapshots, and subscribers get each change once and in order, with its
 //! cause and revision. A late subscriber first gets the existing objects as additions, and one that falls far behind gets
 //! only the net difference ([`Subscription`]).
 //!
 //! With a shard lease ([`Builder::within`]) it caches only the shards that are held, so a worker's memory is proportional
 //! to its share. A shard is listed after its lease was written, so its objects are never older than the lease.
 
+mod actor;
 mod cover;
-mod follow;
+mod event;
+mod publisher;
+mod reflector;
 mod replica;
 mod snapshot;
 mod store;
 mod subscription;
+mod waiters;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
-use trireme_telemetry::Cause;
+use tokio::sync::{Notify, oneshot, watch};
+use trireme_service::actor::ActorError;
 
+use self::actor::{InformerActor, Mailbox};
+use self::publisher::Publisher;
+use self::reflector::Reflector;
+use self::waiters::Waiter;
 use crate::claims::{Holdings, ShardLease};
 use crate::client::Client;
 use crate::key::ObjectKey;
@@ -29,69 +36,17 @@ use crate::params::ListParams;
 use crate::scope::Scope;
 use crate::tasks::Tasks;
 
+pub use event::{Change, Event};
 pub use snapshot::{Entry, IndexFn};
 pub use store::Store;
 pub use subscription::Subscription;
 
-/// A change of an object.
-#[derive(Debug, Clone)]
-pub enum Change<K> {
-    /// It entered the selection.
-    Added(Arc<K>),
-    /// It changed.
-    Updated {
-        /// The previous state.
-        old: Arc<K>,
-        /// The current state.
-        new: Arc<K>,
-    },
-    /// It was deleted or left the selection. This is its last state.
-    Deleted(Arc<K>),
-}
-
-impl<K> Change<K> {
-    /// The newest state of the object.
-    #[must_use]
-    pub fn object(&self) -> &Arc<K> {
-        match self {
-            Change::Added(object) | Change::Deleted(object) | Change::Updated { new: object, .. } => object,
-        }
-    }
-}
-
-/// A change and its cause.
-#[derive(Debug, Clone)]
-pub struct Event<K> {
-    /// The change.
-    pub change: Change<K>,
-    /// The trace context of the write. It is empty if unknown, as for a deletion found by a relist.
-    pub cause: Cause,
-    /// The revision of the write.
-    pub revision: i64,
-    /// Whether the object already existed at the subscription or the first list.
-    pub initial: bool,
-}
-
-/// The capacity of the command queue. Further callers wait.
-const QUESTIONS: usize = 256;
-
-/// The subscribers that the task has not registered yet.
-type Newcomers<K> = Arc<Mutex<Vec<subscription::Feed<K>>>>;
-
-enum Command {
-    /// There are new subscribers.
-    Welcome,
-    /// Replies once all events up to the server's current revision have been handled.
-    Refresh(oneshot::Sender<i64>),
-    /// Replies once this revision has been handled.
-    Reach(i64, oneshot::Sender<()>),
-}
-
 /// A handle to an informer, which stops when the last one is dropped.
 #[derive(Debug)]
 pub struct Informer<K> {
-    commands: mpsc::Sender<Command>,
-    newcomers: Newcomers<K>,
+    actor: Arc<dyn Mailbox>,
+    /// Dropped when the actor stops, which closes the subscriptions.
+    publisher: Weak<Publisher<K>>,
     store: Store<K>,
     revision: watch::Receiver<i64>,
     scope: Scope,
@@ -102,8 +57,8 @@ pub struct Informer<K> {
 impl<K> Clone for Informer<K> {
     fn clone(&self) -> Self {
         Self {
-            commands: self.commands.clone(),
-            newcomers: self.newcomers.clone(),
+            actor: self.actor.clone(),
+            publisher: self.publisher.clone(),
             store: self.store.clone(),
             revision: self.revision.clone(),
             scope: self.scope.clone(),
@@ -113,18 +68,10 @@ impl<K> Clone for Informer<K> {
     }
 }
 
-type Transform<K> = Arc<dyn Fn(&mut K) + Send + Sync>;
-
 /// The configuration of an informer.
 pub struct Builder<K> {
-    client: Client,
-    resource: ApiResource,
-    namespace: String,
-    selection: ListParams,
-    metadata_only: bool,
-    fleeting: bool,
+    reflector: Reflector<K>,
     indexes: Vec<(&'static str, IndexFn<K>)>,
-    transform: Option<Transform<K>>,
     scope: Scope,
 }
 
@@ -138,37 +85,36 @@ impl<K: Known> Informer<K> {
 
 impl<K: Kept> Builder<K> {
     fn new(client: &Client, resource: ApiResource) -> Self {
-        Self {
+        let reflector = Reflector {
             client: client.clone(),
             resource,
             namespace: String::new(),
             selection: ListParams::default(),
             metadata_only: false,
             fleeting: false,
-            indexes: Vec::new(),
             transform: None,
-            scope: Scope::of(None),
-        }
+        };
+        Self { reflector, indexes: Vec::new(), scope: Scope::of(None) }
     }
 
     /// Only in this namespace.
     #[must_use]
     pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
-        self.namespace = namespace.into();
+        self.reflector.namespace = namespace.into();
         self
     }
 
     /// Only with these labels.
     #[must_use]
     pub fn labels(mut self, selector: impl Into<String>) -> Self {
-        self.selection = self.selection.labels(selector);
+        self.reflector.selection = self.reflector.selection.labels(selector);
         self
     }
 
     /// Only with these fields.
     #[must_use]
     pub fn fields(mut self, selector: impl Into<String>) -> Self {
-        self.selection = self.selection.fields(selector);
+        self.reflector.selection = self.reflector.selection.fields(selector);
         self
     }
 
@@ -182,21 +128,21 @@ impl<K: Kept> Builder<K> {
     /// Transforms each object before it is cached, for example to drop unused fields.
     #[must_use]
     pub fn transform(mut self, transform: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
-        self.transform = Some(Arc::new(transform));
+        self.reflector.transform = Some(Arc::new(transform));
         self
     }
 
     /// Requests only metadata, where the server supports that.
     #[must_use]
     pub fn metadata_only(mut self) -> Self {
-        self.metadata_only = true;
+        self.reflector.metadata_only = true;
         self
     }
 
     /// Access may be lost, as a node loses a Secret with its last Pod, so a rejection after the first list is expected.
     #[must_use]
     pub fn fleeting(mut self) -> Self {
-        self.fleeting = true;
+        self.reflector.fleeting = true;
         self
     }
 
@@ -210,21 +156,13 @@ impl<K: Kept> Builder<K> {
     /// Starts the informer.
     #[must_use]
     pub fn start(self, tasks: &Tasks) -> Informer<K> {
-        let (commands, receiver) = mpsc::channel(QUESTIONS);
-        let newcomers = Newcomers::default();
-        let (advance, revision) = watch::channel(cover::UNSYNCED);
-        let (cover, covered) = watch::channel(Arc::new(Holdings::new(1, [])));
-        let store = Store::new(self.indexes.clone());
-        let (scope, resource) = (self.scope.clone(), Arc::new(self.resource.clone()));
-        let ends = follow::Ends {
-            store: store.clone(),
-            commands: receiver,
-            newcomers: newcomers.clone(),
-            advance,
-            covered: cover,
-        };
-        tasks.spawn("informer", follow::run(self, ends));
-        Informer { commands, newcomers, store, revision, scope, covered, resource }
+        let Self { reflector, indexes, scope } = self;
+        let resource = Arc::new(reflector.resource.clone());
+        let publisher = Arc::new(Publisher::new(Store::new(indexes)));
+        let (revision, covered) = (publisher.revision.subscribe(), publisher.covered.subscribe());
+        let (store, weak) = (publisher.store.clone(), Arc::downgrade(&publisher));
+        let actor = InformerActor::spawn(reflector, publisher, scope.clone(), tasks.token().clone());
+        Informer { actor: Arc::new(actor), publisher: weak, store, revision, scope, covered, resource }
     }
 }
 
@@ -250,24 +188,20 @@ impl<K: Kept> Informer<K> {
     /// Subscribes to changes, starting with an addition for every existing object.
     #[must_use]
     pub fn subscribe(&self) -> Subscription<K> {
-        let (feed, subscription) = subscription::pair(None);
-        if self.commands.is_closed() {
-            // The informer has stopped, so the subscription is closed.
-            return subscription;
-        }
-        self.newcomers.lock().push(feed);
-        // If the queue is full, another command will wake the task.
-        let _ = self.commands.try_send(Command::Welcome);
-        subscription
+        self.subscription(None)
     }
 
     /// Subscribes to the changes after this call returns. It omits existing objects, and those that come and go with
     /// their shard. If the subscriber falls far behind, events are dropped and `missed` is notified.
-    pub(crate) async fn news(&self, missed: &Arc<Notify>) -> Subscription<K> {
-        let (feed, subscription) = subscription::pair(Some(missed.clone()));
-        self.newcomers.lock().push(feed);
-        // The task registers new subscribers before it replies.
-        self.answer(|reply| Command::Reach(cover::UNSYNCED, reply)).await;
+    pub(crate) fn news(&self, missed: &Arc<Notify>) -> Subscription<K> {
+        self.subscription(Some(missed.clone()))
+    }
+
+    fn subscription(&self, missed: Option<Arc<Notify>>) -> Subscription<K> {
+        let (feed, subscription) = subscription::pair(missed);
+        if let Some(publisher) = self.publisher.upgrade() {
+            publisher.subscribe(feed);
+        }
         subscription
     }
 
@@ -291,23 +225,32 @@ impl<K: Kept> Informer<K> {
     /// Waits until everything up to this revision is in the store.
     pub async fn reached(&self, revision: i64) {
         if *self.revision.borrow() < revision {
-            self.answer(|reply| Command::Reach(revision, reply)).await;
+            self.wait(|reply| Waiter::Revision(revision, reply)).await;
         }
     }
 
     /// Waits until everything that was written before this call is in the store.
     pub async fn refresh(&self) -> i64 {
-        self.answer(Command::Refresh).await
+        self.wait(Waiter::Refresh).await
     }
 
-    async fn answer<T>(&self, ask: impl FnOnce(oneshot::Sender<T>) -> Command) -> T {
-        let (reply, answer) = oneshot::channel();
-        let _ = self.commands.send(ask(reply)).await;
-        match answer.await {
-            Ok(answer) => answer,
-            // The informer has stopped, so the component is shutting down.
-            Err(_) => std::future::pending().await,
+    /// Registers a waiter with the actor, and again after each restart, until it gets a reply.
+    async fn wait<T>(&self, waiter: impl Fn(oneshot::Sender<T>) -> Waiter) -> T {
+        loop {
+            let (reply, response) = oneshot::channel();
+            if self.actor.register(waiter(reply)).await == Err(ActorError::Stopped) {
+                // The component is shutting down.
+                return std::future::pending().await;
+            }
+            if let Ok(response) = response.await {
+                return response;
+            }
         }
+    }
+
+    /// Makes the informer's actor panic, and waits until it has been restarted. Tests of recovery use this.
+    pub async fn inject_panic(&self) {
+        self.actor.inject_panic().await;
     }
 
     /// Whether it watches exactly the shards of this scope.

@@ -1,83 +1,38 @@
-//! An informer's objects and subscribers. No I/O: the task passes in lists and events.
+//! An informer's objects. No I/O: the actor passes in lists and events, and the results go to the publisher.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tokio::sync::watch;
 use trireme_machinery::gvk::GroupResource;
-use trireme_telemetry::{Cause, Hop};
+use trireme_telemetry::Cause;
 
-use super::cover::{Cover, Since};
+use super::cover::Cover;
+use super::event::Change;
+use super::publisher::{Origin, Publisher, Update};
+use super::reflector::{Decoded, Listing, WatchEvent};
 use super::snapshot::{Entry, Snapshot};
-use super::subscription::Feed;
-use super::{Change, Event, Newcomers, Store, Transform};
 use crate::claims::Holdings;
-use crate::decode::decode;
-use crate::error::Error;
 use crate::key::ObjectKey;
-use crate::object::{ApiResource, Kept, MetaObject};
-use crate::transport::{Listed, RawObject};
+use crate::object::{ApiResource, Kept};
 
-/// An informer's objects and subscribers.
 pub(super) struct Replica<K> {
-    resource: ApiResource,
-    /// The same resource, for computing an object's shard.
-    group_resource: GroupResource,
-    transform: Option<Transform<K>>,
-    store: Store<K>,
+    /// Needed to compute an object's shard.
+    resource: GroupResource,
     snapshot: Snapshot<K>,
-    subscribers: Vec<Feed<K>>,
     cover: Cover,
-    covered: watch::Sender<Arc<Holdings>>,
-}
-
-/// Why an object appeared or disappeared.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Origin {
-    /// It was written.
-    News,
-    /// Its shard was acquired or lost.
-    Horizon,
+    publisher: Arc<Publisher<K>>,
 }
 
 impl<K: Kept> Replica<K> {
-    pub(super) fn new(
-        resource: &ApiResource,
-        transform: Option<Transform<K>>,
-        store: Store<K>,
-        held: Arc<Holdings>,
-        covered: watch::Sender<Arc<Holdings>>,
-    ) -> Self {
-        Self {
-            group_resource: GroupResource::new(&resource.group, &resource.plural),
-            resource: resource.clone(),
-            transform,
-            store,
-            snapshot: Snapshot::default(),
-            subscribers: Vec::new(),
-            cover: Cover::new(held),
-            covered,
-        }
+    /// Starts from the last published state, so that after a restart a list yields only the differences.
+    pub(super) fn resume(resource: &ApiResource, publisher: Arc<Publisher<K>>) -> Self {
+        let cover = Cover::resume(publisher.covered.borrow().clone(), *publisher.revision.borrow());
+        let snapshot = Snapshot::clone(&publisher.store.snapshot());
+        Self { resource: GroupResource::new(&resource.group, &resource.plural), snapshot, cover, publisher }
     }
 
     pub(super) fn cover(&self) -> &Cover {
         &self.cover
-    }
-
-    /// Registers new subscribers, and sends the existing objects to those that want them.
-    pub(super) fn welcome(&mut self, newcomers: &Newcomers<K>) {
-        let newcomers = std::mem::take(&mut *newcomers.lock());
-        for subscriber in newcomers {
-            for (_, entry) in self.snapshot.iter().filter(|_| !subscriber.news_only()) {
-                subscriber.send(Event {
-                    change: Change::Added(entry.object.clone()),
-                    cause: entry.cause.over(Hop::Informer),
-                    revision: entry.revision,
-                    initial: true,
-                });
-            }
-            self.subscribers.push(subscriber);
-        }
     }
 
     /// Applies new holdings, and drops the objects of lost shards. Returns whether any shard was lost.
@@ -85,62 +40,55 @@ impl<K: Kept> Replica<K> {
         if !self.cover.hold(held) {
             return false;
         }
-        self.tell_cover();
-        let gone: Vec<ObjectKey> = self
-            .snapshot
-            .iter()
-            .filter(|(_, entry)| !self.cover.has(self.shard_of(&*entry.object)))
-            .map(|(key, _)| key.clone())
-            .collect();
-        let gone: Vec<_> = gone.iter().filter_map(|key| self.snapshot.remove(key, &self.store.indexes)).collect();
-        self.store.publish(self.snapshot.clone());
-        for old in gone {
-            self.tell(Change::Deleted(old.object), Cause::default(), old.revision, Origin::Horizon);
+        self.publish_cover();
+        let lost = self.snapshot.iter().filter(|(_, entry)| !self.cover.has(self.shard_of(&*entry.object)));
+        let lost: Vec<ObjectKey> = lost.map(|(key, _)| key.clone()).collect();
+        let mut updates = Vec::new();
+        for old in lost.iter().filter_map(|key| self.snapshot.remove(key, &self.publisher.store.indexes)) {
+            let change = Change::Deleted(old.object);
+            updates.push(Update { change, cause: Cause::default(), revision: old.revision, origin: Origin::Shard });
         }
+        self.publisher.publish(&self.snapshot, updates);
+        self.publish_revision();
         true
     }
 
-    fn tell_cover(&self) {
-        self.covered.send_replace(Arc::new(self.cover.holdings()));
+    fn publish_cover(&self) {
+        self.publisher.covered.send_replace(Arc::new(self.cover.holdings()));
+    }
+
+    /// Notifies even if the revision is unchanged, so that waiters for an object check again.
+    fn publish_revision(&self) {
+        self.publisher.revision.send_replace(self.cover.revision());
     }
 
     fn shard_of(&self, object: &impl Kept) -> u32 {
-        self.cover.shard_of(object.identity().place(&self.group_resource))
+        self.cover.shard_of(object.identity().place(&self.resource))
     }
 
     // --- lists
 
     /// Replaces the contents of the listed shards that are still held, and publishes the differences.
-    pub(super) fn list(&mut self, shards: &[Since], listed: Listed) {
-        let shards: Vec<Since> = shards.iter().filter(|shard| self.cover.wants(shard)).copied().collect();
+    pub(super) fn list(&mut self, Listing { mut shards, revision, objects }: Listing<K>) {
+        shards.retain(|shard| self.cover.wants(shard));
         let is_listed = |shard: u32| shards.iter().any(|(number, _)| *number == shard);
-        let revision = listed.revision;
-        let mut fresh = BTreeMap::new();
-        for item in listed.items {
-            let raw = RawObject { object: item.object, revision: 0, cause: item.cause };
-            match self.decode(&raw) {
-                // A server without shard selectors returns everything.
-                Ok(entry) if !is_listed(self.shard_of(&*entry.object)) => {}
-                Ok(entry) => {
-                    fresh.insert(entry.object.key(), entry);
-                }
-                // The object exists, so its last decodable version stays.
-                Err(error) => {
-                    let key = self.unreadable(&raw, &error).map(|meta| meta.key());
-                    let known = key.and_then(|key| Some((self.snapshot.get(&key)?.clone(), key)));
-                    fresh.extend(known.map(|(entry, key)| (key, entry)));
-                }
-            }
-        }
-        let events = self.replace(fresh, revision, &is_listed);
-        let before: Vec<u32> = self.cover.shards().map(|(shard, _)| shard).collect();
+        let entries = objects.into_iter().filter_map(|object| match object {
+            Decoded::Object(entry) => Some(entry),
+            // The object exists, so its last decodable version stays.
+            Decoded::Invalid { metadata, .. } => self.snapshot.get(&metadata?.key()).cloned(),
+        });
+        // A server without shard selectors returns everything.
+        let entries = entries.filter(|entry| is_listed(self.shard_of(&*entry.object)));
+        let fresh = entries.map(|entry| (entry.object.key(), entry)).collect();
+        let changes = self.replace(fresh, revision, &is_listed).into_iter().map(|(change, cause, revision)| {
+            let was_watched = self.cover.has(self.shard_of(&**change.object()));
+            Update { change, cause, revision, origin: if was_watched { Origin::Write } else { Origin::Shard } }
+        });
+        let updates = changes.collect();
         self.cover.list(&shards, revision);
-        self.store.publish(self.snapshot.clone());
-        for (change, cause, at) in events {
-            let known = before.contains(&self.shard_of(&**change.object()));
-            self.tell(change, cause, at, if known { Origin::News } else { Origin::Horizon });
-        }
-        self.tell_cover();
+        self.publisher.publish(&self.snapshot, updates);
+        self.publish_cover();
+        self.publish_revision();
     }
 
     /// Replaces the objects of the listed shards in the snapshot.
@@ -159,7 +107,7 @@ impl<K: Kept> Replica<K> {
             .map(|(key, _)| key.clone())
             .collect();
         for key in gone {
-            if let Some(old) = self.snapshot.remove(&key, &self.store.indexes) {
+            if let Some(old) = self.snapshot.remove(&key, &self.publisher.store.indexes) {
                 events.push((Change::Deleted(old.object), Cause::default(), revision));
             }
         }
@@ -169,7 +117,7 @@ impl<K: Kept> Replica<K> {
             if known.is_some_and(|k| k.revision == at && k.object.uid() == object.uid()) {
                 continue;
             }
-            match self.snapshot.insert(key, entry, &self.store.indexes) {
+            match self.snapshot.insert(key, entry, &self.publisher.store.indexes) {
                 None => events.push((Change::Added(object), cause, at)),
                 Some(old) if old.object.uid() == object.uid() => {
                     events.push((Change::Updated { old: old.object, new: object }, cause, at));
@@ -185,83 +133,54 @@ impl<K: Kept> Replica<K> {
 
     // --- watches
 
-    /// Records that the watch has reached a revision.
-    pub(super) fn pass(&mut self, revision: i64) {
-        self.cover.pass(revision);
-    }
-
-    /// Applies a watch event.
-    pub(super) fn apply(&mut self, raw: &RawObject, deleted: bool) {
-        let entry = match self.decode(raw) {
-            Ok(entry) => entry,
-            Err(error) => return self.pass_over(raw, deleted, &error),
-        };
-        let (key, cause, revision) = (entry.object.key(), entry.cause, entry.revision);
-        if !self.cover.is_new(self.shard_of(&*entry.object), revision) {
-            tracing::debug!(%key, revision, "ignoring a duplicate event or one of an unwatched shard");
-            return self.pass(revision);
+    /// Applies watch events, and publishes the result as one snapshot.
+    pub(super) fn apply(&mut self, events: Vec<WatchEvent<K>>) {
+        let mut updates = Vec::new();
+        for event in events {
+            let (change, cause, revision) = match event {
+                WatchEvent::Written(Decoded::Object(entry)) => (self.write(&entry), entry.cause, entry.revision),
+                WatchEvent::Deleted(Decoded::Object(Entry { object, cause, revision })) => {
+                    (self.delete(&*object, revision).map(|_| Change::Deleted(object)), cause, revision)
+                }
+                // An undecodable object's last decodable version stays until it is deleted.
+                WatchEvent::Written(Decoded::Invalid { cause, revision, .. }) => (None, cause, revision),
+                WatchEvent::Deleted(Decoded::Invalid { metadata, cause, revision }) => {
+                    let old = metadata.and_then(|metadata| self.delete(&*metadata, revision));
+                    (old.map(Change::Deleted), cause, revision)
+                }
+                WatchEvent::Bookmark(revision) | WatchEvent::Progress(revision) => (None, Cause::default(), revision),
+            };
+            updates.extend(change.map(|change| Update { change, cause, revision, origin: Origin::Write }));
+            self.cover.pass(revision);
         }
-        let object = entry.object.clone();
-        let change = if deleted {
-            let old = self.snapshot.remove(&key, &self.store.indexes);
-            old.map(|_| Change::Deleted(object))
-        } else {
-            match self.snapshot.insert(key, entry, &self.store.indexes) {
-                None => Some(Change::Added(object)),
-                Some(old) => Some(Change::Updated { old: old.object, new: object }),
-            }
-        };
-        self.store.publish(self.snapshot.clone());
-        if let Some(change) = change {
-            self.tell(change, cause, revision, Origin::News);
+        self.publisher.publish(&self.snapshot, updates);
+        self.publish_revision();
+    }
+
+    fn write(&mut self, entry: &Entry<K>) -> Option<Change<K>> {
+        if !self.is_new(&*entry.object, entry.revision) {
+            return None;
         }
-        self.pass(revision);
+        let new = entry.object.clone();
+        Some(match self.snapshot.insert(new.key(), entry.clone(), &self.publisher.store.indexes) {
+            None => Change::Added(new),
+            Some(old) => Change::Updated { old: old.object, new },
+        })
     }
 
-    /// Skips an undecodable object. Its last decodable version stays until it is deleted.
-    fn pass_over(&mut self, raw: &RawObject, deleted: bool, error: &Error) {
-        let meta = self.unreadable(raw, error);
-        let revision = if raw.revision > 0 { raw.revision } else { meta.as_ref().map_or(0, Kept::revision) };
-        let gone = meta.filter(|meta| deleted && self.cover.is_new(self.shard_of(meta), revision));
-        if let Some(old) = gone.and_then(|meta| self.snapshot.remove(&meta.key(), &self.store.indexes)) {
-            self.store.publish(self.snapshot.clone());
-            self.tell(Change::Deleted(old.object), raw.cause, revision, Origin::News);
+    /// Removes an object, and returns its cached version.
+    fn delete(&mut self, object: &impl Kept, revision: i64) -> Option<Arc<K>> {
+        if !self.is_new(object, revision) {
+            return None;
         }
-        self.pass(revision);
+        self.snapshot.remove(&object.key(), &self.publisher.store.indexes).map(|old| old.object)
     }
 
-    // --- both
-
-    fn decode(&self, raw: &RawObject) -> Result<Entry<K>, Error> {
-        let mut object: K = decode(&self.resource.kind, &raw.object)?;
-        object.trim();
-        if let Some(transform) = &self.transform {
-            transform(&mut object);
+    fn is_new(&self, object: &impl Kept, revision: i64) -> bool {
+        let is_new = self.cover.is_new(self.shard_of(object), revision);
+        if !is_new {
+            tracing::debug!(key = %object.key(), revision, "ignoring a duplicate event or one of an unwatched shard");
         }
-        let revision = if raw.revision > 0 { raw.revision } else { object.revision() };
-        // Deserialized vectors have a capacity of at least four and mostly hold one item. Cloning shrinks them.
-        Ok(Entry { object: Arc::new(object.clone()), cause: raw.cause, revision })
-    }
-
-    /// Reports an undecodable object, and returns its metadata if that is valid.
-    fn unreadable(&self, raw: &RawObject, error: &Error) -> Option<MetaObject> {
-        let resource = self.resource.group_resource();
-        let meta: Option<MetaObject> = decode(&self.resource.kind, &raw.object).ok();
-        let key = meta.as_ref().map(|meta| meta.key().to_string()).unwrap_or_default();
-        metrics::counter!("trireme_informer_unreadable_total", "resource" => resource.clone()).increment(1);
-        tracing::error!(%resource, key, %error, "skipping an object that cannot be decoded");
-        meta
-    }
-
-    fn tell(&mut self, change: Change<K>, cause: Cause, revision: i64, told: Origin) {
-        let initial = told == Origin::Horizon && matches!(change, Change::Added(_));
-        let event = Event { change, cause: cause.over(Hop::Informer), revision, initial };
-        self.subscribers.retain(|subscriber| {
-            if told == Origin::Horizon && subscriber.news_only() {
-                subscriber.is_wanted()
-            } else {
-                subscriber.send(event.clone())
-            }
-        });
+        is_new
     }
 }

@@ -1,9 +1,8 @@
 //! An immutable state of an informer's objects. A change copies only one path of the tree.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
-use rpds::RedBlackTreeMapSync;
+use imbl::{OrdMap, OrdSet};
 use trireme_telemetry::Cause;
 
 use crate::key::ObjectKey;
@@ -28,13 +27,15 @@ impl<K> Clone for Entry<K> {
     }
 }
 
-type Keys = RedBlackTreeMapSync<ObjectKey, ()>;
+/// Keys are shared, since copying a node of a tree clones all of its keys.
+type Key = Arc<ObjectKey>;
+/// The name of an index, and a value in it.
+type IndexValue = (&'static str, String);
 
 /// An immutable state of an informer's objects.
 pub(super) struct Snapshot<K> {
-    objects: RedBlackTreeMapSync<ObjectKey, Entry<K>>,
-    /// (index, value) → keys.
-    index: RedBlackTreeMapSync<(&'static str, String), Keys>,
+    objects: OrdMap<Key, Entry<K>>,
+    index: OrdMap<Arc<IndexValue>, OrdSet<Key>>,
 }
 
 impl<K> Clone for Snapshot<K> {
@@ -45,13 +46,13 @@ impl<K> Clone for Snapshot<K> {
 
 impl<K> Default for Snapshot<K> {
     fn default() -> Self {
-        Self { objects: RedBlackTreeMapSync::new_sync(), index: RedBlackTreeMapSync::new_sync() }
+        Self { objects: OrdMap::new(), index: OrdMap::new() }
     }
 }
 
 impl<K> Snapshot<K> {
     pub(super) fn len(&self) -> usize {
-        self.objects.size()
+        self.objects.len()
     }
 
     pub(super) fn get(&self, key: &ObjectKey) -> Option<&Entry<K>> {
@@ -59,20 +60,21 @@ impl<K> Snapshot<K> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &Entry<K>)> {
-        self.objects.iter()
+        self.objects.iter().map(|(key, entry)| (&**key, entry))
     }
 
     pub(super) fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Entry<K>> {
-        let from = ObjectKey::new(namespace, "");
+        let from = Arc::new(ObjectKey::new(namespace, ""));
         self.objects
-            .range((Bound::Included(from), Bound::Unbounded))
+            .range::<_, Key>(from..)
             .take_while(move |(key, _)| key.namespace == namespace)
             .map(|(_, entry)| entry)
     }
 
     pub(super) fn by_index<'a>(&'a self, name: &'static str, value: &str) -> impl Iterator<Item = &'a Entry<K>> {
-        let keys = self.index.get(&(name, value.to_owned()));
-        keys.into_iter().flat_map(Keys::keys).filter_map(|key| self.objects.get(key))
+        let slot: IndexValue = (name, value.to_owned());
+        let keys = self.index.get(&slot);
+        keys.into_iter().flatten().filter_map(|key| self.objects.get(key))
     }
 
     /// Inserts an object, and returns the one that it replaces.
@@ -82,40 +84,37 @@ impl<K> Snapshot<K> {
         entry: Entry<K>,
         indexes: &[(&'static str, IndexFn<K>)],
     ) -> Option<Entry<K>> {
-        let old = self.objects.get(&key).cloned();
+        let (key, old) = match self.objects.get_key_value(&key) {
+            Some((key, old)) => (key.clone(), Some(old.clone())),
+            None => (Arc::new(key), None),
+        };
         for (name, values) in indexes {
             let before = old.as_ref().map(|e| values(&e.object)).unwrap_or_default();
             let after = values(&entry.object);
             before.iter().filter(|v| !after.contains(v)).for_each(|v| self.unindex(name, v, &key));
             for value in after.into_iter().filter(|v| !before.contains(v)) {
-                let slot = (*name, value);
-                let mut keys = self.index.get(&slot).cloned().unwrap_or_else(Keys::new_sync);
-                keys.insert_mut(key.clone(), ());
-                self.index.insert_mut(slot, keys);
+                self.index.entry(Arc::new((*name, value))).or_default().insert(key.clone());
             }
         }
-        self.objects.insert_mut(key, entry);
+        self.objects.insert(key, entry);
         old
     }
 
     /// Removes an object.
     pub(super) fn remove(&mut self, key: &ObjectKey, indexes: &[(&'static str, IndexFn<K>)]) -> Option<Entry<K>> {
-        let old = self.objects.get(key).cloned()?;
+        let old = self.objects.remove(key)?;
         for (name, values) in indexes {
             values(&old.object).iter().for_each(|value| self.unindex(name, value, key));
         }
-        self.objects.remove_mut(key);
         Some(old)
     }
 
     fn unindex(&mut self, name: &'static str, value: &str, key: &ObjectKey) {
-        let slot = (name, value.to_owned());
-        let Some(mut keys) = self.index.get(&slot).cloned() else { return };
-        keys.remove_mut(key);
+        let slot: IndexValue = (name, value.to_owned());
+        let Some(keys) = self.index.get_mut(&slot) else { return };
+        keys.remove(key);
         if keys.is_empty() {
-            self.index.remove_mut(&slot);
-        } else {
-            self.index.insert_mut(slot, keys);
+            self.index.remove(&slot);
         }
     }
 }

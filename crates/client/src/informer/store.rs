@@ -34,6 +34,10 @@ impl<K> Store<K> {
         self.current.store(Arc::new(snapshot));
     }
 
+    pub(super) fn snapshot(&self) -> Arc<Snapshot<K>> {
+        self.current.load_full()
+    }
+
     /// A store with fixed objects, for tests.
     #[must_use]
     pub fn of(indexes: Vec<(&'static str, IndexFn<K>)>, objects: impl IntoIterator<Item = K>) -> Self

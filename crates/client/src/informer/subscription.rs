@@ -9,11 +9,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use futures::stream::{self, Stream};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::error::TryRecvError;
 
-use super::{Change, Event};
+use super::event::{Change, Event};
 use crate::object::Kept;
 
 /// The number of events that are queued before they are merged.
@@ -71,6 +72,11 @@ impl<K> Subscription<K> {
                 Err(TryRecvError::Empty) => self.shared.told.notified().await,
             }
         }
+    }
+
+    /// The changes as a stream, which ends when the informer stops.
+    pub fn into_stream(self) -> impl Stream<Item = Event<K>> {
+        stream::unfold(self, |mut this| async move { this.recv().await.map(|event| (event, this)) })
     }
 
     /// The next change, without waiting.

@@ -5,24 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
-use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
-use trireme_machinery::status::{Reason, Status};
 use trireme_proto::resources::v1 as proto;
-use trireme_proto::resources::v1::resources_client::ResourcesClient;
-use trireme_telemetry::{Cause, Hop, TraceParent};
+use trireme_telemetry::TraceParent;
 
+use super::grpc_stub::{Stub, cause_of};
 use super::grpc_watch::Watches;
-use super::{Answer, Item, Listed, Reply, Request, Transport, WatchStream};
+use super::interface::{Answer, Item, Listed, Reply, Request, Transport, WatchStream};
 use crate::config::Config;
-use crate::error::{Error, whole};
+use crate::error::Error;
 use crate::token::Bearer;
 
-/// The size limit of a response.
-const MAX_MESSAGE: usize = 256 << 20;
 /// The timeout of a call whose options specify none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(65);
 
@@ -30,14 +23,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(65);
 pub(crate) struct Grpc {
     stub: Stub,
     watches: Watches,
-}
-
-/// Opens calls and streams.
-#[derive(Clone)]
-pub(super) struct Stub {
-    channel: Channel,
-    endpoint: String,
-    bearer: Option<Arc<Bearer>>,
 }
 
 impl std::fmt::Debug for Grpc {
@@ -101,84 +86,6 @@ fn make_endpoint(config: &Config, address: &str) -> Result<Endpoint, Error> {
     Ok(endpoint)
 }
 
-impl Stub {
-    fn client(&self) -> ResourcesClient<Channel> {
-        ResourcesClient::new(self.channel.clone())
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE)
-    }
-
-    async fn request<T>(
-        &self,
-        message: T,
-        trace: Option<TraceParent>,
-        limit: Option<Duration>,
-    ) -> Result<tonic::Request<T>, Error> {
-        let mut request = tonic::Request::new(message);
-        let ascii = |text: String| MetadataValue::<Ascii>::try_from(text).map_err(|e| Error::encode("metadata", e));
-        if let Some(bearer) = &self.bearer {
-            request.metadata_mut().insert("authorization", ascii(bearer.header().await?)?);
-        }
-        if let Some(trace) = trace {
-            request.metadata_mut().insert("traceparent", ascii(trace.to_string())?);
-        }
-        if let Some(limit) = limit {
-            request.set_timeout(limit);
-        }
-        Ok(request)
-    }
-
-    fn failed(&self, status: &tonic::Status) -> Error {
-        failure(&self.endpoint, status)
-    }
-
-    /// Opens the stream of watches.
-    pub(super) async fn open_watches(
-        &self,
-        requests: mpsc::Receiver<proto::WatchRequest>,
-    ) -> Result<Streaming<proto::WatchEvent>, Error> {
-        let request = self.request(ReceiverStream::new(requests), None, None).await?;
-        self.client().watch(request).await.map(tonic::Response::into_inner).map_err(|s| self.failed(&s))
-    }
-}
-
-/// Converts a gRPC status: to the Kubernetes Status in its details, a connection error, or a generic Status.
-pub(super) fn failure(endpoint: &str, status: &tonic::Status) -> Error {
-    if let Ok(answer) = serde_json::from_slice::<Status>(status.details())
-        && answer.code() != 0
-    {
-        return answer.into();
-    }
-    let (code, reason) = match status.code() {
-        tonic::Code::Unavailable | tonic::Code::Cancelled | tonic::Code::Unknown | tonic::Code::DeadlineExceeded => {
-            return Error::unreachable(endpoint, Call(status.clone()));
-        }
-        tonic::Code::Unauthenticated => (401, Reason::Unauthorized),
-        tonic::Code::PermissionDenied => (403, Reason::Forbidden),
-        tonic::Code::NotFound => (404, Reason::NotFound),
-        tonic::Code::InvalidArgument => (400, Reason::BadRequest),
-        tonic::Code::ResourceExhausted => (429, Reason::TooManyRequests),
-        _ => (500, Reason::InternalError),
-    };
-    Status::failure(code, reason, whole(&Call(status.clone()))).into()
-}
-
-/// A failed call, with a shorter message than tonic's.
-#[derive(Debug)]
-struct Call(tonic::Status);
-
-impl std::fmt::Display for Call {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:?}: {}", self.0.code(), self.0.message())
-    }
-}
-
-impl std::error::Error for Call {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        self.0.source()
-    }
-}
-
 pub(super) fn to_proto(request: &Request) -> Result<proto::Request, Error> {
     let options = if request.options.is_null() {
         Bytes::new()
@@ -205,19 +112,6 @@ pub(super) fn to_proto(request: &Request) -> Result<proto::Request, Error> {
         }),
         metadata_only: request.metadata_only,
     })
-}
-
-/// Decodes the cause in an event or a response.
-pub(super) fn cause_of(cause: Option<proto::Cause>) -> Cause {
-    let Some(cause) = cause else { return Cause::default() };
-    Cause {
-        cause: TraceParent::parse(&cause.cause),
-        intent: TraceParent::parse(&cause.intent),
-        cause_time: cause.cause_unix_nanos,
-        intent_time: cause.intent_unix_nanos,
-        inferred: cause.inferred,
-    }
-    .over(Hop::Watch)
 }
 
 fn limit_of(request: &Request) -> Duration {
@@ -265,18 +159,5 @@ impl Transport for Grpc {
 
     fn fences(&self) -> bool {
         true
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_status_in_the_details_is_the_error() {
-        let details = br#"{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"NotFound","code":404}"#;
-        let status = tonic::Status::with_details(tonic::Code::NotFound, "x", Bytes::from_static(details));
-        assert!(failure("e", &status).is_not_found());
-        assert!(failure("e", &tonic::Status::unavailable("gone")).is_outcome_unknown());
     }
 }

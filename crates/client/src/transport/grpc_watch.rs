@@ -15,11 +15,11 @@ use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as proto;
 use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::{Close, Open, Progress, Request as Ask};
+use trireme_service::backoff::Backoff;
 use trireme_service::tasks::Tasks;
 
-use super::grpc::{Stub, cause_of, failure};
-use super::{RawEvent, RawObject, WatchStream};
-use crate::backoff::Backoff;
+use super::grpc_stub::{Stub, cause_of, failure};
+use super::interface::{self, RawEvent, RawObject, WatchStream};
 use crate::error::Error;
 
 /// The events buffered for a slow reader before the stream is paused.
@@ -50,14 +50,13 @@ pub(super) struct Watches {
 
 /// A selection that is open; dropping it closes it.
 #[derive(Debug)]
-pub(crate) struct Selection {
+struct Selection {
     id: u64,
     commands: mpsc::Sender<Command>,
 }
 
-impl Selection {
-    /// Requests progress. Returns false if the queue is full.
-    pub(super) fn ask_progress(&self) -> bool {
+impl interface::Progress for Selection {
+    fn request(&self) -> bool {
         self.commands.try_send(Command::Progress { id: self.id }).is_ok()
     }
 }
@@ -88,7 +87,7 @@ impl Watches {
         // If the task is gone, the listener is dropped, which ends the stream.
         let _ = self.commands.send(Command::Open { id, selection: Box::new(selection), listener }).await;
         let selection = Selection { id, commands: self.commands.clone() };
-        WatchStream { events, progress: Some(selection), _guard: None }
+        WatchStream { events, progress: Some(Box::new(selection)), _guard: None }
     }
 }
 
@@ -129,7 +128,7 @@ impl Owner {
                     while let Ok(command) = commands.try_recv() {
                         let _ = self.handle(command, &requests);
                     }
-                    tracing::info!(%error, "cannot watch");
+                    tracing::info!(%error, "failed to open the watch stream");
                     self.fail_all(&error).await;
                     tokio::time::sleep(backoff.wait()).await;
                 }

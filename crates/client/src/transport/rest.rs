@@ -23,8 +23,8 @@ use trireme_service::tls::{Https, HttpsConnector};
 use trireme_telemetry::{Cause, TraceParent};
 use url::Url;
 
+use super::interface::{Answer, Item, Listed, RawEvent, RawObject, Reply, Request, Transport, WatchStream};
 use super::json_lines::Lines;
-use super::{Answer, Item, Listed, RawEvent, RawObject, Reply, Request, Transport, WatchStream};
 use crate::config::Config;
 use crate::error::Error;
 use crate::object::{MetaObject, Object};
@@ -158,7 +158,7 @@ impl Rest {
 async fn timed<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     match tokio::time::timeout(limit, call).await {
         Ok(result) => result,
-        Err(_) => Err(Error::unreachable("the API server", format!("no answer within {} s", limit.as_secs()))),
+        Err(_) => Err(Error::unreachable("the API server", format!("no response within {} s", limit.as_secs()))),
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) async fn first(client: &Client, who: &str) -> Discovered {
     loop {
         match client.discover().await {
             Ok(found) => return found,
-            Err(error) => tracing::info!(%error, "the {who} cannot ask for resources"),
+            Err(error) => tracing::info!(%error, controller = who, "API discovery failed; retrying"),
         }
         tokio::time::sleep(backoff.wait()).await;
     }

@@ -48,7 +48,7 @@ pub(crate) async fn run(cluster: Cluster, workers: usize) {
         tokio::select! {
             () = controller.run(workers, collector) => {}
             others = changed(&cluster.client, &served) => {
-                tracing::info!("the server has other resources now");
+                tracing::info!("the served resources have changed; restarting the garbage collector");
                 served = others;
             }
         }

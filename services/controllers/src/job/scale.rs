@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use trireme_client::Object;
+use trireme_client::backoff::exponential;
 
 use super::MAX_BATCH;
 use super::pod::{self, Attempt};
@@ -93,5 +94,7 @@ fn job_backoff(progress: &Progress<'_>, now: Timestamp) -> Option<Duration> {
 
 /// 10 s after the first failure, doubling up to 10 minutes.
 fn backoff(failures: i32, last: Timestamp, now: Timestamp) -> Option<Duration> {
-    remaining(last, (10_i64 << (failures - 1).clamp(0, 6)).min(600), now)
+    let doublings = u32::try_from(failures - 1).unwrap_or(0);
+    let delay = exponential(Duration::from_secs(10), Duration::from_secs(600), doublings);
+    remaining(last, delay.as_secs().cast_signed(), now)
 }

@@ -92,7 +92,7 @@ impl Seen {
         zones.see(node);
         let dark = zones.all_dark();
         match zones::turn(self.dark.replace(dark), dark) {
-            Some(Turn::Dark) => tracing::warn!("no node is ready any more: nothing is evicted meanwhile"),
+            Some(Turn::Dark) => tracing::warn!("all nodes are not ready; suspending evictions"),
             Some(Turn::Light) => {
                 tracing::info!("a node is ready again");
                 // No heartbeat could be observed during the outage.

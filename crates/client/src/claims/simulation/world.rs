@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::store::{Line, Store};
-use crate::claims::actor::Actor;
+use crate::claims::manager::LeaseManager;
+use crate::claims::protocol::{Protocol, Trigger};
 use crate::claims::{Settings, ShardLease};
 
 /// The default lease duration.
@@ -83,10 +84,10 @@ impl Worker {
         let identity: Arc<str> = format!("w_{identity}").into();
         let shutdown = CancellationToken::new();
         let (claim, shared) = ShardLease::new(&settings.names, identity.clone(), shards, &shutdown);
-        let actor = Actor::new(line.clone(), &settings, identity, shared);
+        let manager = LeaseManager::new(line.clone(), &settings, identity, shared);
         let work = shutdown.clone().run_until_cancelled_owned(work(claim.clone(), line.clone()));
         let frost = FreezeSwitch::default();
-        let process = Freezable { process: Box::pin(join(actor.run(), work)), frost: frost.clone() };
+        let process = Freezable { process: Box::pin(join(run(manager), work)), frost: frost.clone() };
         let process = tokio::spawn(async move {
             process.await;
         });
@@ -95,6 +96,18 @@ impl Worker {
 
     fn is_well(&self) -> bool {
         !self.frost.is_on() && !*self.line.rough.lock() && !self.shutdown.is_cancelled() && !self.process.is_finished()
+    }
+}
+
+/// Takes the same steps as the lease actor, whose thread has no paused clock.
+async fn run(mut protocol: impl Protocol) {
+    let mut trigger = Trigger::Poll;
+    loop {
+        protocol.step(trigger).await;
+        if trigger == Trigger::Shutdown {
+            return;
+        }
+        trigger = protocol.next_trigger().await;
     }
 }
 

@@ -3,29 +3,21 @@
 //! Invariants: a key is queued at most once, with its causes merged; a key in progress is not handed out again before
 //! [`WorkQueue::done`]; a failed key is retried after 5 ms, doubling up to 1000 s, until [`WorkQueue::forget`].
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+mod state;
+
 use std::hash::Hash;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::backoff::exponential;
 use crate::wake::Wakes;
 
-const FIRST_RETRY: Duration = Duration::from_millis(5);
-const LONGEST_RETRY: Duration = Duration::from_secs(1000);
-
-/// A queued key and its causes.
-#[derive(Debug, Clone)]
-pub struct Work<K> {
-    /// The key.
-    pub key: K,
-    /// The causes of its changes since its last reconciliation.
-    pub wakes: Wakes,
-}
+pub(crate) use state::Queue;
+pub use state::Work;
 
 /// A deduplicating work queue. Clones share it.
 #[derive(Debug)]
@@ -41,21 +33,9 @@ impl<K> Clone for WorkQueue<K> {
 
 #[derive(Debug)]
 struct Shared<K> {
-    state: Mutex<State<K>>,
+    queue: Mutex<Queue<K>>,
+    closed: AtomicBool,
     changed: Notify,
-}
-
-#[derive(Debug)]
-struct State<K> {
-    ready: VecDeque<K>,
-    /// The queued keys with their causes. Those in progress are not in `ready`.
-    wanted: HashMap<K, Wakes>,
-    active: HashSet<K>,
-    delayed: BTreeMap<(Instant, u64), (K, Wakes)>,
-    due: HashMap<K, (Instant, u64)>,
-    sequence: u64,
-    failures: HashMap<K, u32>,
-    closed: bool,
 }
 
 impl<K: Clone + Eq + Hash> Default for WorkQueue<K> {
@@ -68,22 +48,13 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
     /// An empty queue.
     #[must_use]
     pub fn new() -> Self {
-        let state = State {
-            ready: VecDeque::new(),
-            wanted: HashMap::new(),
-            active: HashSet::new(),
-            delayed: BTreeMap::new(),
-            due: HashMap::new(),
-            sequence: 0,
-            failures: HashMap::new(),
-            closed: false,
-        };
-        Self { shared: Arc::new(Shared { state: Mutex::new(state), changed: Notify::new() }) }
+        let shared = Shared { queue: Mutex::default(), closed: AtomicBool::new(false), changed: Notify::new() };
+        Self { shared: Arc::new(shared) }
     }
 
     /// Queues a key.
     pub fn add(&self, key: K, wakes: impl Into<Wakes>) {
-        self.shared.state.lock().want(key, wakes.into());
+        self.shared.queue.lock().add(Work { key, wakes: wakes.into() }, Instant::now());
         self.shared.changed.notify_one();
     }
 
@@ -92,59 +63,47 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         if delay.is_zero() {
             return self.add(key, wakes);
         }
-        self.shared.state.lock().delay(key, Instant::now() + delay, wakes.into());
+        self.shared.queue.lock().add_at(Work { key, wakes: wakes.into() }, Instant::now() + delay);
         self.shared.changed.notify_one();
     }
 
     /// Queues a failed key after its backoff.
     pub fn add_rate_limited(&self, key: K, wakes: impl Into<Wakes>) {
-        let delay = {
-            let mut state = self.shared.state.lock();
-            let failures = state.failures.entry(key.clone()).or_default();
-            *failures += 1;
-            exponential(FIRST_RETRY, LONGEST_RETRY, *failures - 1)
-        };
-        self.add_after(key, delay, wakes);
+        self.shared.queue.lock().retry(Work { key, wakes: wakes.into() }, Instant::now());
+        self.shared.changed.notify_one();
     }
 
     /// Resets a key's backoff.
     pub fn forget(&self, key: &K) {
-        self.shared.state.lock().failures.remove(key);
+        self.shared.queue.lock().forget(key);
     }
 
     /// How often a key failed in a row.
     #[must_use]
     pub fn failures(&self, key: &K) -> u32 {
-        self.shared.state.lock().failures.get(key).copied().unwrap_or(0)
+        self.shared.queue.lock().failures(key)
     }
 
     /// The next key, or `None` when the queue is closed. The caller must call [`WorkQueue::done`].
     pub async fn next(&self) -> Option<Work<K>> {
         loop {
             let changed = self.shared.changed.notified();
+            if self.shared.closed.load(Ordering::SeqCst) {
+                return None;
+            }
             let due = {
-                let mut state = self.shared.state.lock();
-                if state.closed {
-                    return None;
-                }
-                state.ripen(Instant::now());
-                if let Some(key) = state.ready.pop_front() {
-                    let wakes = state.wanted.remove(&key).unwrap_or_default();
-                    state.active.insert(key.clone());
-                    if !state.ready.is_empty() {
+                let mut queue = self.shared.queue.lock();
+                queue.add_due(Instant::now());
+                if let Some((work, _)) = queue.pop() {
+                    if queue.ready() > 0 {
                         self.shared.changed.notify_one();
                     }
-                    return Some(Work { key, wakes });
+                    return Some(work);
                 }
-                state.delayed.first_key_value().map(|((at, _), _)| *at)
+                queue.next_due()
             };
             match due {
-                Some(at) => {
-                    tokio::select! {
-                        () = changed => {}
-                        () = tokio::time::sleep_until(at) => {}
-                    }
-                }
+                Some(due) => drop(tokio::time::timeout_at(due, changed).await),
                 None => changed.await,
             }
         }
@@ -152,79 +111,31 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
 
     /// Finishes a key. If it was added meanwhile, it is queued again.
     pub fn done(&self, key: &K) {
-        let mut state = self.shared.state.lock();
-        state.active.remove(key);
-        if state.wanted.contains_key(key) {
-            state.ready.push_back(key.clone());
-            drop(state);
-            self.shared.changed.notify_one();
-        }
+        self.shared.queue.lock().done(key);
+        self.shared.changed.notify_one();
     }
 
     /// Removes the matching keys. One in progress stays busy until [`WorkQueue::done`], but is not queued again.
     pub fn drop_keys(&self, is_meant: impl Fn(&K) -> bool) {
-        let mut state = self.shared.state.lock();
-        state.ready.retain(|key| !is_meant(key));
-        state.wanted.retain(|key, _| !is_meant(key));
-        state.delayed.retain(|_, (key, _)| !is_meant(key));
-        state.due.retain(|key, _| !is_meant(key));
-        state.failures.retain(|key, _| !is_meant(key));
+        self.shared.queue.lock().drop_keys(is_meant);
     }
 
     /// Closes the queue.
     pub fn close(&self) {
-        self.shared.state.lock().closed = true;
+        self.shared.closed.store(true, Ordering::SeqCst);
         self.shared.changed.notify_waiters();
     }
 
     /// The number of keys that are ready.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.shared.state.lock().ready.len()
+        self.shared.queue.lock().ready()
     }
 
     /// Whether no key is ready.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
-    }
-}
-
-impl<K: Clone + Eq + Hash> State<K> {
-    fn want(&mut self, key: K, wakes: Wakes) {
-        match self.wanted.get_mut(&key) {
-            Some(known) => known.merge(wakes),
-            None => {
-                if !self.active.contains(&key) {
-                    self.ready.push_back(key.clone());
-                }
-                self.wanted.insert(key, wakes);
-            }
-        }
-    }
-
-    fn delay(&mut self, key: K, at: Instant, mut wakes: Wakes) {
-        let mut at = at;
-        if let Some(slot) = self.due.remove(&key)
-            && let Some((_, earlier)) = self.delayed.remove(&slot)
-        {
-            at = at.min(slot.0);
-            wakes.merge(earlier);
-        }
-        self.sequence += 1;
-        self.due.insert(key.clone(), (at, self.sequence));
-        self.delayed.insert((at, self.sequence), (key, wakes));
-    }
-
-    fn ripen(&mut self, now: Instant) {
-        while let Some(entry) = self.delayed.first_entry() {
-            if entry.key().0 > now {
-                return;
-            }
-            let (key, wakes) = entry.remove();
-            self.due.remove(&key);
-            self.want(key, wakes);
-        }
     }
 }
 

@@ -1,0 +1,99 @@
+//! The settings of a shard lease, and the names of its records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::Clock;
+
+/// The settings of a shard lease.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    pub(super) names: Names,
+    /// The shard count, unless the group already has one.
+    pub(super) shards: u32,
+    /// Only workers with the same value share shards.
+    pub(super) sort: Arc<str>,
+    /// First part of the worker's identity, usually the host name.
+    pub(super) host: String,
+    /// The lease duration.
+    pub(super) duration: Duration,
+    /// The clock.
+    pub(super) clock: Clock,
+}
+
+/// The maximum number of shards.
+pub(super) const MOST_SHARDS: u32 = 4096;
+
+/// Marks workers that share with no other.
+pub(super) const ALONE: &str = "alone";
+
+/// The names of the lease records, which are Leases in kube-system.
+#[derive(Debug, Clone)]
+pub(super) enum Names {
+    /// One record with this name.
+    Single(String),
+    /// One record per shard: this prefix and the shard's number.
+    Shards(String),
+}
+
+impl Names {
+    pub(super) fn group(&self) -> &str {
+        match self {
+            Self::Single(name) | Self::Shards(name) => name,
+        }
+    }
+
+    pub(super) fn record(&self, shard: u32) -> String {
+        match self {
+            Self::Single(name) => name.clone(),
+            Self::Shards(group) => format!("{group}-{shard}"),
+        }
+    }
+
+    pub(super) fn shard(&self, record: &str) -> Option<u32> {
+        match self {
+            Self::Single(name) => (name == record).then_some(0),
+            Self::Shards(group) => record.strip_prefix(group)?.strip_prefix('-')?.parse().ok(),
+        }
+    }
+}
+
+impl Settings {
+    /// A lease on a single shard that covers everything. Its record has this name, such as "trireme-scheduler-0".
+    #[must_use]
+    pub fn single(name: impl Into<String>, host: impl Into<String>) -> Self {
+        Self::new(Names::Single(name.into()), 1, host.into())
+    }
+
+    /// Leases on a share of this group's shards. The cluster's first worker fixes the shard count, and later ones
+    /// ignore `shards`.
+    #[must_use]
+    pub fn sharded(group: impl Into<String>, shards: u32, host: impl Into<String>) -> Self {
+        Self::new(Names::Shards(group.into()), shards.clamp(1, MOST_SHARDS), host.into())
+    }
+
+    fn new(names: Names, shards: u32, host: String) -> Self {
+        Self { names, shards, sort: Arc::default(), host, duration: Duration::from_secs(10), clock: Clock::system() }
+    }
+
+    /// Shares only with workers that pass the same value, since a shard's holder does all the work in it. Other workers
+    /// wait until the earlier ones have exited.
+    #[must_use]
+    pub fn doing(mut self, what: &str) -> Self {
+        self.sort = what.into();
+        self
+    }
+
+    /// Disables sharing: one worker holds everything, and the others stand by.
+    #[must_use]
+    pub fn alone(self) -> Self {
+        self.doing(ALONE)
+    }
+
+    /// Sets the lease duration.
+    #[must_use]
+    pub fn duration(mut self, duration: Duration) -> Self {
+        self.duration = duration.max(Duration::from_millis(400));
+        self
+    }
+}

@@ -1,0 +1,250 @@
+//! The supervised actor that owns a controller's queue, and starts a task for each key that is ready.
+//!
+//! Invariants: a key starts only during its shard's term; it stays busy until its task has ended, even if its term has ended
+//! or the actor has been restarted meanwhile. All messages are idempotent, so senders repeat one that a restart interrupted.
+
+use std::sync::Arc;
+use std::task::{self, Poll};
+use std::time::Duration;
+
+use actix::{Actor, Context, Handler, Message};
+use futures::FutureExt as _;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use trireme_service::actor::{self, Address, Limits, Timer};
+
+use super::backlog::{Backlog, InFlight};
+use super::executor::{Executor, Job, Outcome, Progress};
+use super::queue_metrics::QueueMetrics;
+use super::reactions::Reactions;
+use super::reconciler::Action;
+use super::terms::{Shard, Term};
+use crate::claims::Holdings;
+use crate::key::ObjectKey;
+use crate::queue::Work;
+use crate::wake::Wakes;
+
+/// How often the age of unfinished work is exported, as in Kubernetes.
+const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
+
+pub(super) struct Dispatcher {
+    executor: Arc<Executor>,
+    runtime: Handle,
+    /// Cancelled when the controller is dropped, which aborts its tasks.
+    stopped: CancellationToken,
+    workers: usize,
+    busy_workers: usize,
+    backlog: Backlog,
+    /// Holds the backlog between a panic and the restart.
+    handover: Arc<Mutex<Backlog>>,
+    reactions: Reactions,
+    metrics: QueueMetrics,
+    next_due: Timer,
+    next_sample: Timer,
+}
+
+/// Queues keys. Those of a shard without a term are dropped, since a new term queues all keys.
+#[derive(Clone, Message)]
+#[rtype(result = "()")]
+pub(super) struct Enqueue(pub(super) Arc<[Work<ObjectKey>]>);
+
+/// Ends the terms of lost shards and drops their keys. Returns the held shards that have no term yet.
+#[derive(Clone, Message)]
+#[rtype(result = "Vec<Shard>")]
+pub(super) struct SetHoldings(pub(super) Arc<Holdings>);
+
+/// Starts terms in shards whose informers have synced.
+#[derive(Clone, Message)]
+#[rtype(result = "Vec<Term>")]
+pub(super) struct BeginTerms(pub(super) Vec<Shard>);
+
+#[derive(Message)]
+#[rtype(result = "()")]
+enum Input {
+    Progress(Progress),
+    KeysDue,
+    SampleDue,
+}
+
+impl Actor for Dispatcher {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        self.backlog.recover(Instant::now());
+        self.busy_workers = self.backlog.reconciling();
+        self.dispatch();
+        actor::poll_inputs(context, Self::poll_input);
+    }
+}
+
+impl Drop for Dispatcher {
+    fn drop(&mut self) {
+        std::mem::swap(&mut self.backlog, &mut self.handover.lock());
+        self.metrics.depth.set(0);
+        self.metrics.set_unfinished(&[]);
+    }
+}
+
+impl Handler<Enqueue> for Dispatcher {
+    type Result = ();
+
+    fn handle(&mut self, Enqueue(batch): Enqueue, _: &mut Context<Self>) {
+        let (Backlog { queue, terms, .. }, now) = (&mut self.backlog, Instant::now());
+        for work in batch.iter().filter(|work| terms.of(&work.key).is_some()) {
+            if queue.add(work.clone(), now) {
+                self.metrics.adds.increment(1);
+            }
+        }
+        self.dispatch();
+    }
+}
+
+impl Handler<SetHoldings> for Dispatcher {
+    type Result = Vec<Shard>;
+
+    fn handle(&mut self, SetHoldings(held): SetHoldings, _: &mut Context<Self>) -> Vec<Shard> {
+        let Backlog { queue, terms, .. } = &mut self.backlog;
+        if terms.hold(held) {
+            queue.drop_keys(|key| terms.of(key).is_none());
+            if terms.len() == 0 {
+                tracing::info!(controller = self.executor.name, "paused: no shard is held");
+            }
+            self.dispatch();
+        }
+        self.backlog.terms.missing()
+    }
+}
+
+impl Handler<BeginTerms> for Dispatcher {
+    type Result = Vec<Term>;
+
+    fn handle(&mut self, BeginTerms(shards): BeginTerms, _: &mut Context<Self>) -> Vec<Term> {
+        let (controller, terms) = (self.executor.name, &mut self.backlog.terms);
+        let was_paused = terms.len() == 0;
+        let begun = shards.into_iter().map(|shard| terms.begin(shard)).collect();
+        if was_paused {
+            tracing::info!(controller, shards = terms.len(), workers = self.workers, "started reconciling");
+        } else {
+            tracing::debug!(controller, shards = terms.len(), "reconciling more shards");
+        }
+        begun
+    }
+}
+
+impl Handler<Input> for Dispatcher {
+    type Result = ();
+
+    fn handle(&mut self, input: Input, _: &mut Context<Self>) {
+        match input {
+            Input::Progress(Progress::Reconciled(key, outcome)) => self.reconciled(&key, outcome),
+            Input::Progress(Progress::Released(key)) => self.release(&key),
+            Input::KeysDue => self.metrics.adds.increment(self.backlog.queue.add_due(Instant::now())),
+            Input::SampleDue => self.sample(),
+        }
+        self.dispatch();
+    }
+}
+
+impl Dispatcher {
+    pub(super) fn spawn(executor: Executor, workers: usize, stopped: CancellationToken) -> Address<Self> {
+        let (name, executor, runtime) = (executor.name, Arc::new(executor), Handle::current());
+        let handover = Arc::new(Mutex::new(Backlog::default()));
+        let factory = move || Self {
+            executor: executor.clone(),
+            runtime: runtime.clone(),
+            stopped: stopped.clone(),
+            workers,
+            busy_workers: 0,
+            backlog: std::mem::take(&mut *handover.lock()),
+            handover: handover.clone(),
+            reactions: Reactions::new(executor.trace_window),
+            metrics: QueueMetrics::new(name),
+            next_due: Timer::default(),
+            next_sample: Timer::default(),
+        };
+        actor::spawn(format!("controller {name}"), factory, Limits::default())
+    }
+
+    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input> {
+        if self.next_due.poll_expired(cx) {
+            return Poll::Ready(Input::KeysDue);
+        }
+        if self.next_sample.poll_expired(cx) {
+            return Poll::Ready(Input::SampleDue);
+        }
+        match self.backlog.progress.poll_recv(cx) {
+            Poll::Ready(Some(progress)) => Poll::Ready(Input::Progress(progress)),
+            Poll::Ready(None) | Poll::Pending => Poll::Pending,
+        }
+    }
+
+    /// Starts ready keys until all workers are busy, and sets the timers.
+    fn dispatch(&mut self) {
+        while self.busy_workers < self.workers
+            && let Some((work, added)) = self.backlog.queue.pop()
+        {
+            if let Some(term) = self.backlog.terms.of(&work.key).cloned() {
+                self.metrics.queue_duration.record(added.elapsed());
+                self.start_task(work, term);
+            } else {
+                // It was requeued by a reconciliation that outlived its term.
+                self.backlog.queue.forget(&work.key);
+                self.backlog.queue.done(&work.key);
+            }
+        }
+        self.metrics.depth.set(self.backlog.queue.depth() as f64);
+        self.next_due.set(self.backlog.queue.next_due());
+        if !self.backlog.in_flight.is_empty() {
+            self.next_sample.start(SAMPLE_PERIOD);
+        }
+    }
+
+    fn start_task(&mut self, work: Work<ObjectKey>, term: Term) {
+        let Work { key, wakes } = work.clone();
+        let job = Job { work, reacted: self.reactions.of(&key), term, progress: self.backlog.reporter.clone() };
+        let run = self.stopped.clone().run_until_cancelled_owned(self.executor.clone().run(job));
+        let task = self.runtime.spawn(run.map(drop));
+        self.backlog.in_flight.insert(key, InFlight { task, started: Instant::now(), reconciling: Some(wakes) });
+        self.busy_workers += 1;
+    }
+
+    /// Frees the key's worker, and requeues the key if the outcome calls for that.
+    fn reconciled(&mut self, key: &ObjectKey, outcome: Outcome) {
+        let Backlog { queue, in_flight, .. } = &mut self.backlog;
+        let Some(wakes) = in_flight.get_mut(key).and_then(|flight| flight.reconciling.take()) else { return };
+        self.busy_workers -= 1;
+        let now = Instant::now();
+        match outcome {
+            Outcome::Succeeded(action) => {
+                queue.forget(key);
+                self.reactions.note(key, &wakes, now);
+                if let Action::RequeueAfter(delay) = action {
+                    let wakes = if self.executor.quiet { Wakes::default() } else { wakes.aftermath() };
+                    queue.add_at(Work { key: key.clone(), wakes }, now + delay);
+                    self.metrics.retries.increment(1);
+                }
+            }
+            Outcome::Failed => {
+                queue.retry(Work { key: key.clone(), wakes }, now);
+                self.metrics.retries.increment(1);
+            }
+            Outcome::Abandoned => {}
+        }
+    }
+
+    fn release(&mut self, key: &ObjectKey) {
+        // This has an effect only if the task ended without an outcome.
+        self.reconciled(key, Outcome::Failed);
+        if let Some(flight) = self.backlog.in_flight.remove(key) {
+            self.metrics.work_duration.record(flight.started.elapsed());
+        }
+        self.backlog.queue.done(key);
+    }
+
+    fn sample(&self) {
+        let ages: Vec<Duration> = self.backlog.in_flight.values().map(|flight| flight.started.elapsed()).collect();
+        self.metrics.set_unfinished(&ages);
+    }
+}

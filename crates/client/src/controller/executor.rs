@@ -1,0 +1,153 @@
+//! Runs one reconciliation: under its shard lease, in its span, and until the informers have seen its writes.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tracing::Instrument as _;
+use trireme_telemetry::{Kind, SpanExt as _};
+
+use super::reconciler::{Action, ReconcileError, Reconciler};
+use super::source::Sources;
+use super::terms::Term;
+use crate::claims::{Hold, ShardLease};
+use crate::clock::Clock;
+use crate::context::{self, Write};
+use crate::key::ObjectKey;
+use crate::queue::Work;
+use crate::wake::{self, Reacted};
+
+/// The immutable part of a controller, which its tasks share.
+pub(super) struct Executor {
+    pub(super) name: &'static str,
+    pub(super) claim: Option<ShardLease>,
+    pub(super) sources: Arc<Sources>,
+    pub(super) reconciler: Arc<dyn Reconciler>,
+    pub(super) clock: Clock,
+    pub(super) trace_window: Duration,
+    pub(super) quiet: bool,
+}
+
+/// A key that the dispatcher has taken from the queue. It is released when this is dropped, however its task ends.
+pub(super) struct Job {
+    pub(super) work: Work<ObjectKey>,
+    pub(super) reacted: Reacted,
+    pub(super) term: Term,
+    pub(super) progress: mpsc::UnboundedSender<Progress>,
+}
+
+/// A task's report to the dispatcher.
+#[derive(Debug)]
+pub(super) enum Progress {
+    /// The reconciler has returned, so another key may start.
+    Reconciled(ObjectKey, Outcome),
+    /// The key may be reconciled again.
+    Released(ObjectKey),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Outcome {
+    Succeeded(Action),
+    Failed,
+    /// The shard is no longer held. Its next term queues all keys.
+    Abandoned,
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        let _ = self.progress.send(Progress::Released(std::mem::take(&mut self.work.key)));
+    }
+}
+
+impl Executor {
+    pub(super) async fn run(self: Arc<Self>, job: Job) {
+        let (outcome, writes) = self.reconcile_under_lease(&job).await;
+        let _ = job.progress.send(Progress::Reconciled(job.work.key.clone(), outcome));
+        job.term.ended.run_until_cancelled(self.sources.observed(&writes)).await;
+    }
+
+    /// Aborts the reconciliation if its shard lease is lost.
+    async fn reconcile_under_lease(&self, job: &Job) -> (Outcome, Vec<Write>) {
+        let Some(claim) = &self.claim else { return self.reconcile(None, job).await };
+        // If the shard was reacquired, the informers may not have seen the intermediate holder's writes.
+        let hold = claim.enter(job.work.key.place()).filter(|hold| hold.epoch() == job.term.epoch);
+        let Some(hold) = hold.map(Arc::new) else { return (Outcome::Abandoned, Vec::new()) };
+        tokio::select! {
+            biased;
+            () = hold.lost() => (Outcome::Abandoned, Vec::new()),
+            reconciled = self.reconcile(Some(hold.clone()), job) => reconciled,
+        }
+    }
+
+    /// Also returns the writes that must be seen before the key's next reconciliation.
+    async fn reconcile(&self, hold: Option<Arc<Hold>>, job: &Job) -> (Outcome, Vec<Write>) {
+        let work = &job.work;
+        let quiet = self.quiet && work.wakes.causes().is_empty();
+        let span = if quiet { tracing::Span::none() } else { self.span(work, &job.reacted) };
+        let started = Instant::now();
+        let call = AssertUnwindSafe(self.reconciler.reconcile(&work.key)).catch_unwind().instrument(span.clone());
+        let fence = hold.as_ref().map(|hold| hold.fence(self.name, &work.key.to_string()));
+        let (result, writes) = context::scoped(fence, hold, quiet, call).await;
+        let result = result.unwrap_or_else(|panic| Err(ReconcileError::Other(panicked(&*panic))));
+        metrics::histogram!("trireme_reconcile_duration_seconds", "controller" => self.name)
+            .record(started.elapsed().as_secs_f64());
+        let label = if result.is_ok() { "success" } else { "error" };
+        metrics::counter!("trireme_reconcile_total", "controller" => self.name, "result" => label).increment(1);
+        match result {
+            Ok(action) => (Outcome::Succeeded(action), writes),
+            Err(error) => {
+                span.fail(error.to_string());
+                self.failed(work, &error).await;
+                (Outcome::Failed, writes)
+            }
+        }
+    }
+
+    fn span(&self, work: &Work<ObjectKey>, reacted: &Reacted) -> tracing::Span {
+        let now = self.clock.now().as_nanosecond();
+        let now = i64::try_from(now).unwrap_or(i64::MAX);
+        let (parent, links) = wake::parent(&work.wakes, reacted, now, self.trace_window);
+        trireme_telemetry::span(format!("reconcile {} {}", self.name, work.key))
+            .kind(Kind::Consumer)
+            .parent(parent)
+            .links(&links)
+            .attribute("trireme.controller", self.name)
+            .attribute("trireme.key", work.key.to_string())
+            .start()
+    }
+
+    async fn failed(&self, work: &Work<ObjectKey>, error: &ReconcileError) {
+        let (controller, key) = (self.name, &work.key);
+        let ReconcileError::Call(call) = error else {
+            tracing::warn!(controller, %key, %error, "reconcile failed");
+            return;
+        };
+        if call.is_claim_lost() {
+            tracing::info!(controller, %key, %error, "lost shard lease during a write");
+            if let Some(claim) = &self.claim {
+                claim.doubt();
+            }
+        } else if call.is_conflict()
+            || call.is_not_found()
+            || call.is_already_exists()
+            || call.is_namespace_terminating()
+        {
+            // A concurrent write won, or the namespace is terminating: retry.
+            tracing::debug!(controller, %key, %error, "the object changed concurrently; retrying");
+        } else if call.is_unanswered() {
+            tracing::info!(controller, %key, %error, "the outcome of a request is unknown");
+            self.sources.refreshed().await;
+        } else {
+            tracing::warn!(controller, %key, %error, "reconcile failed");
+        }
+    }
+}
+
+fn panicked(panic: &(dyn std::any::Any + Send)) -> String {
+    let what =
+        panic.downcast_ref::<&str>().map(|s| (*s).to_owned()).or_else(|| panic.downcast_ref::<String>().cloned());
+    format!("panicked: {}", what.unwrap_or_default())
+}

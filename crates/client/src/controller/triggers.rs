@@ -1,0 +1,167 @@
+//! Finds the keys to reconcile and sends them to the dispatcher: those of each change, and all keys when a shard has been
+//! acquired, after missed events, and periodically.
+//!
+//! These are tasks and not part of the actor, because a controller's key functions may be slow. A panic in one would recur
+//! after any restart, so it is passed to the caller of `Controller::run`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Handler, Message};
+use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use trireme_service::actor::{ActorError, Address};
+
+use super::dispatcher::{BeginTerms, Dispatcher, Enqueue, SetHoldings};
+use super::source::{Batch, Sources};
+use super::terms::{Shard, Term};
+use crate::claims::Holdings;
+use crate::key::ObjectKey;
+use crate::queue::{Work, WorkQueue};
+use crate::wake::Wakes;
+
+pub(super) struct Triggers {
+    pub(super) sources: Arc<Sources>,
+    pub(super) dispatcher: Address<Dispatcher>,
+    /// Keys that other code adds.
+    pub(super) external: WorkQueue<ObjectKey>,
+    /// Keys that are queued whenever work begins.
+    pub(super) always: Vec<ObjectKey>,
+    pub(super) resync: Option<Duration>,
+}
+
+impl Triggers {
+    /// Runs until dropped.
+    pub(super) async fn run(self) {
+        let this = Arc::new(self);
+        let mut tasks = this.spawn_tasks();
+        let mut changes = this.sources.scope.changes();
+        let mut held = this.sources.scope.holdings();
+        loop {
+            let missing = this.send(SetHoldings(held.clone())).await;
+            let syncing: FuturesUnordered<_> = missing.into_iter().map(|shard| this.sources.synced(shard)).collect();
+            let mut syncing = syncing.ready_chunks(held.shards() as usize);
+            tokio::select! {
+                Some(changed) = changes.next() => held = changed,
+                Some(synced) = syncing.next() => {
+                    drop(syncing);
+                    this.begin(synced, &held, &mut tasks).await;
+                }
+                Some(ended) = tasks.join_next() => if let Some(panic) = ended.err().and_then(|e| e.try_into_panic().ok()) {
+                    std::panic::resume_unwind(panic);
+                },
+            }
+        }
+    }
+
+    fn spawn_tasks(self: &Arc<Self>) -> JoinSet<()> {
+        let (mut tasks, missed) = (JoinSet::new(), Arc::new(Notify::new()));
+        for source in &self.sources.all {
+            tasks.spawn(self.clone().forward_changes(source.listen(&missed)));
+        }
+        tasks.spawn(self.clone().forward_external());
+        tasks.spawn(self.clone().catch_up(missed));
+        if let Some(period) = self.resync {
+            tasks.spawn(self.clone().resync_every(period));
+        }
+        tasks
+    }
+
+    /// Starts work in these shards, and queues all their keys.
+    async fn begin(self: &Arc<Self>, shards: Vec<Shard>, held: &Arc<Holdings>, tasks: &mut JoinSet<()>) {
+        let terms = self.send(BeginTerms(shards)).await;
+        for term in terms.iter().filter(|_| self.sources.sync_timeout.is_some()) {
+            for (index, source) in self.sources.all.iter().enumerate() {
+                if source.fresh(&self.sources.scope, term.shard, term.epoch).now_or_never().is_none() {
+                    tasks.spawn(self.clone().follow_late_source(index, term.clone(), held.clone()));
+                }
+            }
+        }
+        let batch = self.all_keys(&|key| {
+            let shard = held.shard_of(key.place());
+            terms.iter().any(|term| term.shard == shard)
+        });
+        self.enqueue(batch.work).await;
+    }
+
+    /// Queues the keys of a source that had not synced when the term began, once it has.
+    async fn follow_late_source(self: Arc<Self>, index: usize, term: Term, held: Arc<Holdings>) {
+        let (source, scope) = (&self.sources.all[index], &self.sources.scope);
+        if term.ended.run_until_cancelled(source.fresh(scope, term.shard, term.epoch)).await.is_some() {
+            let mut batch = Batch::default();
+            source.each(scope, &|key| held.shard_of(key.place()) == term.shard, &mut batch);
+            self.enqueue(batch.work).await;
+        }
+    }
+
+    async fn forward_changes(self: Arc<Self>, mut batches: BoxStream<'static, Batch>) {
+        while let Some(batch) = batches.next().await {
+            self.enqueue(batch.work).await;
+        }
+    }
+
+    async fn forward_external(self: Arc<Self>) {
+        while let Some(work) = self.external.next().await {
+            self.external.done(&work.key);
+            self.enqueue(vec![work]).await;
+        }
+    }
+
+    /// Queues every key whenever events were missed.
+    async fn catch_up(self: Arc<Self>, missed: Arc<Notify>) {
+        loop {
+            missed.notified().await;
+            tracing::debug!(controller = self.sources.controller, "the controller fell behind; resyncing all keys");
+            let batch = self.all_keys(&|_| true);
+            self.enqueue(batch.work).await;
+        }
+    }
+
+    /// Queues the key of every object periodically, without a cause.
+    async fn resync_every(self: Arc<Self>, period: Duration) {
+        loop {
+            tokio::time::sleep(period).await;
+            let mut batch = self.object_keys(&|_| true);
+            batch.work.iter_mut().for_each(|work| work.wakes = Wakes::default());
+            self.enqueue(batch.work).await;
+        }
+    }
+
+    /// The matching keys of the sources' objects, each with the cause of its object.
+    fn object_keys(&self, matches: &dyn Fn(&ObjectKey) -> bool) -> Batch {
+        let mut batch = Batch::default();
+        self.sources.all.iter().for_each(|source| source.each(&self.sources.scope, matches, &mut batch));
+        batch
+    }
+
+    /// Like [`Self::object_keys`], with the keys that belong to no object.
+    fn all_keys(&self, matches: &dyn Fn(&ObjectKey) -> bool) -> Batch {
+        let mut batch = self.object_keys(matches);
+        self.always.iter().filter(|key| matches(key)).for_each(|key| batch.add(key.clone(), Wakes::default()));
+        batch
+    }
+
+    async fn enqueue(&self, work: Vec<Work<ObjectKey>>) {
+        if !work.is_empty() {
+            self.send(Enqueue(work.into())).await;
+        }
+    }
+
+    /// Sends a message, and again if the dispatcher was restarted before it responded.
+    async fn send<M>(&self, message: M) -> M::Result
+    where
+        M: Message<Result: Send> + Clone + Send + 'static,
+        Dispatcher: Handler<M>,
+    {
+        loop {
+            match self.dispatcher.send(message.clone()).await {
+                Ok(response) => return response,
+                // The controller is being dropped.
+                Err(ActorError::Stopped) => return std::future::pending().await,
+                Err(_) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The parts that both recorders share: event types, references, trace links and retries.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::ObjectReference;
+use tokio::time::Instant;
+use trireme_service::backoff::Backoff;
+use trireme_telemetry::{Parent, TraceParent};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::object::Known;
+
+/// The annotation with an event's trace ID, if that is enabled.
+const TRACE_ID: &str = "trireme.dev/trace-id";
+/// The queue's capacity. Further events are dropped.
+pub(super) const WAITING: usize = 1000;
+/// How long an event that the server rejects may block the queue. The fault is probably its own, and the next may
+/// succeed.
+const FAILING: Duration = Duration::from_secs(5);
+/// How long to retry while the server is unreachable: upstream's twelve attempts, ten seconds apart.
+const AWAY: Duration = Duration::from_secs(120);
+
+/// The type of an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EventType {
+    /// Expected behavior.
+    Normal,
+    /// A possible problem.
+    Warning,
+}
+
+impl EventType {
+    /// The name in the API.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            EventType::Normal => "Normal",
+            EventType::Warning => "Warning",
+        }
+    }
+}
+
+/// The reference of an object.
+#[must_use]
+pub fn reference<K: Known>(object: &K) -> ObjectReference {
+    let (resource, meta) = (K::resource(), object.meta());
+    ObjectReference {
+        api_version: Some(resource.api_version()),
+        kind: Some(resource.kind),
+        namespace: meta.namespace.clone(),
+        name: meta.name.clone(),
+        uid: meta.uid.clone(),
+        resource_version: meta.resource_version.clone(),
+        field_path: None,
+    }
+}
+
+/// Events about cluster-scoped objects go to the default namespace.
+pub(super) fn namespace_of(object: &ObjectReference) -> String {
+    object.namespace.clone().filter(|n| !n.is_empty()).unwrap_or_else(|| "default".to_owned())
+}
+
+/// The annotations that link an event to its span.
+pub(super) fn annotations(client: &Client, span: Option<TraceParent>) -> BTreeMap<String, String> {
+    let named = span.filter(|_| client.config().event_trace_ids);
+    named.map(|span| (TRACE_ID.to_owned(), span.trace_id().to_string())).into_iter().collect()
+}
+
+/// A span in the trace of the recording operation, if it has one.
+pub(super) fn span_of(parent: Option<TraceParent>) -> tracing::Span {
+    match parent {
+        Some(parent) => trireme_telemetry::start("record event", Parent::Remote(parent), &[]),
+        None => tracing::Span::none(),
+    }
+}
+
+pub(super) fn dropped() {
+    metrics::counter!("trireme_events_dropped_total").increment(1);
+}
+
+/// The attempts to write one event.
+pub(super) struct Tries {
+    began: Instant,
+    wait: Backoff,
+    pub(super) tried: u32,
+}
+
+impl Tries {
+    pub(super) fn begin() -> Self {
+        let wait = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+        Self { began: Instant::now(), wait, tried: 0 }
+    }
+
+    /// Limits one attempt, so that an unresponsive server blocks no longer than a failing one.
+    pub(super) async fn limit<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        tokio::time::timeout(FAILING, call).await.unwrap_or_else(|_| Err(Error::disconnected("request timed out")))
+    }
+
+    /// Waits before the next attempt. Returns false if the event is dropped instead.
+    pub(super) async fn again(&mut self, error: &Error, reason: &str) -> bool {
+        self.tried += 1;
+        let (patience, wait) = (if error.status().is_some() { FAILING } else { AWAY }, self.wait.wait());
+        if self.began.elapsed() + wait > patience {
+            tracing::info!(%error, reason, tried = self.tried, "dropped an event");
+            dropped();
+            return false;
+        }
+        tokio::time::sleep(wait).await;
+        true
+    }
+}
+
+/// Logs a rejection, except by a terminating namespace, which is expected.
+pub(super) fn tell_refusal(error: &Error, reason: &str) {
+    if !error.is_namespace_terminating() && !error.is_not_found() {
+        tracing::info!(%error, reason, "the API server rejected an event");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trireme_machinery::status::Status;
+
+    use super::*;
+
+    async fn given_up_after(error: impl Fn() -> Error) -> Duration {
+        let begun = Instant::now();
+        let mut tries = Tries::begin();
+        while tries.again(&error(), "Reason").await {}
+        begun.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_event_that_fails_holds_nobody_up_for_long() {
+        let failing = given_up_after(|| Status::internal("no").into()).await;
+        assert!(failing <= FAILING && failing > FAILING / 4, "{failing:?}");
+        let away = given_up_after(|| Error::disconnected("gone")).await;
+        assert!(
+            away <= AWAY && away > AWAY - Duration::from_secs(20),
+            "a restart of the server is waited for: {away:?}"
+        );
+        let tries = Tries::begin();
+        let silent = tries.limit(std::future::pending::<Result<(), Error>>());
+        assert!(silent.await.unwrap_err().is_outcome_unknown());
+    }
+}

@@ -1,0 +1,358 @@
+//! The supervised actor that owns an informer's objects, and decides when to list and watch.
+//!
+//! It lists, and then watches from the list's revision. A closed watch resumes where it stopped. After a 410 or a restart
+//! it lists again and compares the result with the cache, so that subscribers see only the differences.
+//!
+//! With a shard lease it watches only the shards that are held. A new shard is listed while the watch continues, and then
+//! the watch is reopened to include it. A lost shard's objects are dropped immediately. Without shards it makes no
+//! requests.
+
+use std::sync::Arc;
+use std::task::{self, Poll};
+use std::time::Duration;
+
+use actix::{Actor, ActorContext as _, Context, Handler, Message};
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use trireme_service::actor::{self, ActorError, Address, Limits, Timer};
+use trireme_service::backoff::Backoff;
+
+use super::cover::{Since, UNSYNCED};
+use super::publisher::Publisher;
+use super::reflector::{self, Listing, Reflector, WatchEvent, WatchUpdate};
+use super::replica::Replica;
+use super::waiters::{Waiter, Waiters};
+use crate::claims::Holdings;
+use crate::error::Error;
+use crate::object::Kept;
+use crate::runtime::offload;
+use crate::scope::Scope;
+use crate::transport::Progress;
+
+/// How long a waiter waits for an event to reach its revision before progress is requested.
+const PROGRESS_DELAY: Duration = Duration::from_millis(50);
+/// How long it waits before a relist over REST, which has no progress requests.
+const RELIST_DELAY: Duration = Duration::from_secs(1);
+/// The watch is reopened without lost shards once no more have been lost for this long.
+const NARROWING_DELAY: Duration = Duration::from_secs(10);
+/// A watch that ends sooner than this counts as failed.
+const SHORTEST_WATCH: Duration = Duration::from_secs(1);
+/// How many batches of events may be decoded ahead of the actor.
+const DECODED_AHEAD: usize = 8;
+
+pub(super) struct InformerActor<K> {
+    reflector: Arc<Reflector<K>>,
+    runtime: Handle,
+    replica: Replica<K>,
+    waiters: Waiters,
+    phase: Phase<K>,
+    /// New shards that are being listed while the watch continues.
+    acquired: Option<(Vec<Since>, BoxFuture<'static, Listing<K>>)>,
+    backoff: Backoff,
+    holdings: BoxStream<'static, Arc<Holdings>>,
+    shutdown: BoxFuture<'static, ()>,
+}
+
+enum Phase<K> {
+    /// No shard is held.
+    Idle,
+    Listing(BoxFuture<'static, Result<Listing<K>, Error>>),
+    Watching(Watch<K>),
+    BackingOff(Timer, Verb),
+}
+
+struct Watch<K> {
+    updates: BoxStream<'static, WatchUpdate<K>>,
+    /// When the server accepted it.
+    opened: Option<Instant>,
+    progress: Option<Box<dyn Progress>>,
+    /// Runs while there are waiters that no event has released.
+    stalled: Timer,
+    /// Runs while the watch includes lost shards.
+    narrowing: Timer,
+}
+
+#[derive(Clone, Copy)]
+enum Verb {
+    List,
+    Watch,
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+enum Input<K> {
+    Shutdown,
+    HoldingsChanged(Arc<Holdings>),
+    Listed(Result<Listing<K>, Error>),
+    AcquiredShardsListed(Listing<K>),
+    Watched(WatchUpdate<K>),
+    WaitersStalled,
+    Due(Verb),
+}
+
+/// An informer's address, without the type of its objects.
+#[async_trait::async_trait]
+pub(super) trait Mailbox: Send + Sync + std::fmt::Debug {
+    async fn register(&self, waiter: Waiter) -> Result<(), ActorError>;
+    async fn inject_panic(&self);
+}
+
+#[async_trait::async_trait]
+impl<K: Kept> Mailbox for Address<InformerActor<K>> {
+    async fn register(&self, waiter: Waiter) -> Result<(), ActorError> {
+        self.send(waiter).await
+    }
+
+    async fn inject_panic(&self) {
+        Address::inject_panic(self).await;
+    }
+}
+
+// === impl InformerActor ===
+
+impl<K: Kept> Actor for InformerActor<K> {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        self.follow_up();
+        actor::poll_inputs(context, Self::poll_input);
+    }
+}
+
+impl<K: Kept> Handler<Waiter> for InformerActor<K> {
+    type Result = ();
+
+    fn handle(&mut self, waiter: Waiter, _: &mut Context<Self>) {
+        self.waiters.add(waiter);
+        self.follow_up();
+    }
+}
+
+impl<K: Kept> Handler<Input<K>> for InformerActor<K> {
+    type Result = ();
+
+    fn handle(&mut self, input: Input<K>, context: &mut Context<Self>) {
+        match input {
+            Input::Shutdown => return context.stop(),
+            Input::HoldingsChanged(held) => self.hold(held),
+            Input::Listed(Ok(listing)) => self.listed(listing),
+            Input::Listed(Err(error)) => self.failed(Verb::List, &error),
+            Input::AcquiredShardsListed(listing) => {
+                self.acquired = None;
+                self.replica.list(listing);
+                self.watch();
+            }
+            Input::Watched(update) => self.watched(update),
+            Input::WaitersStalled => self.request_progress(),
+            Input::Due(Verb::List) => self.list(),
+            Input::Due(Verb::Watch) => self.watch(),
+        }
+        self.follow_up();
+    }
+}
+
+impl<K: Kept> InformerActor<K> {
+    pub(super) fn spawn(
+        reflector: Reflector<K>,
+        publisher: Arc<Publisher<K>>,
+        scope: Scope,
+        shutdown: CancellationToken,
+    ) -> Address<Self> {
+        let (reflector, runtime) = (Arc::new(reflector), Handle::current());
+        let resource = reflector.resource.group_resource();
+        let factory = move || {
+            let mut replica = Replica::resume(&reflector.resource, publisher.clone());
+            replica.hold(scope.holdings());
+            Self {
+                reflector: reflector.clone(),
+                runtime: runtime.clone(),
+                replica,
+                waiters: Waiters::default(),
+                phase: Phase::Idle,
+                acquired: None,
+                backoff: reflector::backoff(),
+                holdings: scope.changes(),
+                shutdown: shutdown.clone().cancelled_owned().boxed(),
+            }
+        };
+        actor::spawn_instance("informer", &resource, factory, Limits { mailbox: 256, ..Limits::default() })
+    }
+
+    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input<K>> {
+        if self.shutdown.poll_unpin(cx).is_ready() {
+            return Poll::Ready(Input::Shutdown);
+        }
+        if let Poll::Ready(Some(held)) = self.holdings.poll_next_unpin(cx) {
+            return Poll::Ready(Input::HoldingsChanged(held));
+        }
+        match &mut self.phase {
+            Phase::Idle => Poll::Pending,
+            Phase::Listing(list) => list.poll_unpin(cx).map(Input::Listed),
+            Phase::BackingOff(timer, verb) => {
+                if timer.poll_expired(cx) {
+                    Poll::Ready(Input::Due(*verb))
+                } else {
+                    Poll::Pending
+                }
+            }
+            Phase::Watching(watch) => match self.acquired.as_mut().map(|(_, list)| list.poll_unpin(cx)) {
+                Some(Poll::Ready(listing)) => Poll::Ready(Input::AcquiredShardsListed(listing)),
+                Some(Poll::Pending) | None => watch.poll_input(cx),
+            },
+        }
+    }
+
+    fn revision(&self) -> i64 {
+        self.replica.cover().revision()
+    }
+
+    /// Replies to the waiters that can be released, and starts the requests that the current state calls for.
+    fn follow_up(&mut self) {
+        let revision = self.revision();
+        if self.replica.cover().is_empty() {
+            (self.phase, self.acquired) = (Phase::Idle, None);
+            return self.waiters.release(revision);
+        }
+        self.waiters.reached(revision);
+        match &self.phase {
+            Phase::Idle => self.list(),
+            Phase::Watching(Watch { opened: Some(_), .. }) => {
+                self.list_acquired_shards();
+                self.serve_waiters();
+            }
+            Phase::Watching(_) | Phase::Listing(_) | Phase::BackingOff(..) => {}
+        }
+    }
+
+    fn hold(&mut self, held: Arc<Holdings>) {
+        let lost = self.replica.hold(held);
+        // Events of lost shards are harmless for a while.
+        if lost && let Phase::Watching(watch) = &mut self.phase {
+            watch.narrowing.set(Some(Instant::now() + NARROWING_DELAY));
+        }
+    }
+
+    fn failed(&mut self, verb: Verb, error: &Error) {
+        let has_synced = self.revision() != UNSYNCED;
+        self.reflector.log_failure(error, has_synced);
+        self.back_off(if error.is_gone() || !has_synced { Verb::List } else { verb });
+    }
+
+    fn back_off(&mut self, next: Verb) {
+        let mut timer = Timer::default();
+        timer.start(self.backoff.wait());
+        self.phase = Phase::BackingOff(timer, next);
+    }
+
+    // --- lists
+
+    fn list(&mut self) {
+        self.acquired = None;
+        self.waiters.requests_lost();
+        self.waiters.request_sent();
+        self.phase = Phase::Listing(offload(&self.runtime, self.reflector.clone().list(self.replica.cover())));
+    }
+
+    fn listed(&mut self, listing: Listing<K>) {
+        let revision = listing.revision;
+        self.replica.list(listing);
+        self.waiters.request_finished(revision);
+        self.backoff.reset();
+        self.watch();
+    }
+
+    fn list_acquired_shards(&mut self) {
+        let missing = self.replica.cover().missing();
+        // Shards that were lost again must not delay the others.
+        self.acquired.take_if(|(shards, _)| !shards.iter().any(|shard| missing.contains(shard)));
+        if self.acquired.is_none() && !missing.is_empty() {
+            let list = self.reflector.clone().list_missing(self.replica.cover());
+            self.acquired = Some((missing, offload(&self.runtime, list)));
+        }
+    }
+
+    // --- watches
+
+    /// Replaces the current watch, if there is one.
+    fn watch(&mut self) {
+        self.phase = Phase::Idle;
+        if self.replica.cover().shards().next().is_none() {
+            return;
+        }
+        self.waiters.requests_lost();
+        let (sender, updates) = mpsc::channel(DECODED_AHEAD);
+        let task = offload(&self.runtime, self.reflector.clone().watch(self.replica.cover(), sender));
+        let updates = ReceiverStream::new(updates).chain(stream::once(task.map(WatchUpdate::Closed))).boxed();
+        let (stalled, narrowing) = (Timer::default(), Timer::default());
+        self.phase = Phase::Watching(Watch { updates, opened: None, progress: None, stalled, narrowing });
+    }
+
+    fn watched(&mut self, update: WatchUpdate<K>) {
+        let Phase::Watching(watch) = &mut self.phase else { return };
+        let ended_early = watch.opened.is_none_or(|opened| opened.elapsed() < SHORTEST_WATCH);
+        match update {
+            WatchUpdate::Opened(progress) => (watch.opened, watch.progress) = (Some(Instant::now()), progress),
+            WatchUpdate::Events(events) => self.apply(events),
+            WatchUpdate::Closed(Ok(())) if ended_early => self.back_off(Verb::Watch),
+            WatchUpdate::Closed(Ok(())) => self.watch(),
+            WatchUpdate::Closed(Err(error)) => self.failed(Verb::Watch, &error),
+        }
+    }
+
+    fn apply(&mut self, events: Vec<WatchEvent<K>>) {
+        let progress = events.iter().filter_map(|event| match event {
+            WatchEvent::Progress(revision) => Some(*revision),
+            _ => None,
+        });
+        let progress: Vec<i64> = progress.collect();
+        self.replica.apply(events);
+        progress.into_iter().for_each(|revision| self.waiters.request_finished(revision));
+        self.backoff.reset();
+    }
+
+    // --- waiters
+
+    /// Requests progress for refreshes at once, and for revisions if no event brings them soon.
+    fn serve_waiters(&mut self) {
+        if self.waiters.need_request() {
+            self.request_progress();
+        }
+        let Phase::Watching(watch) = &mut self.phase else { return };
+        if self.waiters.are_covered() {
+            watch.stalled.set(None);
+        } else {
+            watch.stalled.start(if watch.progress.is_some() { PROGRESS_DELAY } else { RELIST_DELAY });
+        }
+    }
+
+    fn request_progress(&mut self) {
+        let Phase::Watching(watch) = &self.phase else { return };
+        match watch.progress.as_ref().map(|progress| progress.request()) {
+            Some(true) => self.waiters.request_sent(),
+            // The transport is congested or the watch is ending. The stall timer tries again.
+            Some(false) => {}
+            // Over REST, only a list reveals the server's revision.
+            None => self.list(),
+        }
+    }
+}
+
+// === impl Watch ===
+
+impl<K> Watch<K> {
+    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input<K>> {
+        if self.narrowing.poll_expired(cx) {
+            return Poll::Ready(Input::Due(Verb::Watch));
+        }
+        if self.stalled.poll_expired(cx) {
+            return Poll::Ready(Input::WaitersStalled);
+        }
+        self.updates.poll_next_unpin(cx).map(|update| Input::Watched(update.unwrap_or(WatchUpdate::Closed(Ok(())))))
+    }
+}

@@ -1,0 +1,81 @@
+//! An informer's output: the current snapshot, its revision and the subscribers. It outlives a restart of the actor.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use trireme_telemetry::{Cause, Hop};
+
+use super::cover::UNSYNCED;
+use super::event::{Change, Event};
+use super::snapshot::Snapshot;
+use super::store::Store;
+use super::subscription::Feed;
+use crate::claims::Holdings;
+use crate::object::Kept;
+
+pub(super) struct Publisher<K> {
+    pub(super) store: Store<K>,
+    /// The revision up to which everything is in the store.
+    pub(super) revision: watch::Sender<i64>,
+    /// The shards that have been listed.
+    pub(super) covered: watch::Sender<Arc<Holdings>>,
+    /// Locked while a snapshot is published, so that a new subscriber sees each change in either its snapshot or its events.
+    subscribers: Mutex<Vec<Feed<K>>>,
+}
+
+/// A difference between two snapshots.
+pub(super) struct Update<K> {
+    pub(super) change: Change<K>,
+    pub(super) cause: Cause,
+    pub(super) revision: i64,
+    pub(super) origin: Origin,
+}
+
+/// Why an object appeared, changed or disappeared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// It was written.
+    Write,
+    /// Its shard was acquired or lost.
+    Shard,
+}
+
+impl<K: Kept> Publisher<K> {
+    pub(super) fn new(store: Store<K>) -> Self {
+        let covered = watch::Sender::new(Arc::new(Holdings::new(1, [])));
+        Self { store, revision: watch::Sender::new(UNSYNCED), covered, subscribers: Mutex::default() }
+    }
+
+    /// Adds a subscriber, and sends it the existing objects if it wants them.
+    pub(super) fn subscribe(&self, subscriber: Feed<K>) {
+        let mut subscribers = self.subscribers.lock();
+        if !subscriber.news_only() {
+            for (_, entry) in self.store.snapshot().iter() {
+                let (change, cause) = (Change::Added(entry.object.clone()), entry.cause.over(Hop::Informer));
+                subscriber.send(Event { change, cause, revision: entry.revision, initial: true });
+            }
+        }
+        subscribers.push(subscriber);
+    }
+
+    /// Replaces the snapshot, and then sends the subscribers its differences from the previous one.
+    pub(super) fn publish(&self, snapshot: &Snapshot<K>, updates: Vec<Update<K>>) {
+        if updates.is_empty() {
+            return;
+        }
+        let mut subscribers = self.subscribers.lock();
+        self.store.publish(snapshot.clone());
+        for Update { change, cause, revision, origin } in updates {
+            let initial = origin == Origin::Shard && matches!(change, Change::Added(_));
+            let event = Event { change, cause: cause.over(Hop::Informer), revision, initial };
+            subscribers.retain(|subscriber| {
+                if origin == Origin::Shard && subscriber.news_only() {
+                    subscriber.is_wanted()
+                } else {
+                    subscriber.send(event.clone())
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! An informer's requests, and the decoding of their responses. These futures run on the service's runtime.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::sync::mpsc;
+use trireme_service::backoff::Backoff;
+use trireme_telemetry::Cause;
+
+use super::cover::{Cover, Since};
+use super::snapshot::Entry;
+use crate::client::Client;
+use crate::decode::decode;
+use crate::error::Error;
+use crate::object::{ApiResource, Kept, MetaObject};
+use crate::params::ListParams;
+use crate::transport::{Progress, RawEvent, RawObject, Request};
+
+/// The maximum number of watch events in one message to the actor.
+const BATCH: usize = 64;
+
+type Transform<K> = Arc<dyn Fn(&mut K) + Send + Sync>;
+
+/// Lists and watches one selection.
+pub(super) struct Reflector<K> {
+    pub(super) client: Client,
+    pub(super) resource: ApiResource,
+    pub(super) namespace: String,
+    pub(super) selection: ListParams,
+    pub(super) metadata_only: bool,
+    /// Losing access after the first list is expected.
+    pub(super) fleeting: bool,
+    pub(super) transform: Option<Transform<K>>,
+}
+
+/// An object in a response.
+pub(super) enum Decoded<K> {
+    Object(Entry<K>),
+    /// It is not a valid `K`. Its metadata may still be valid.
+    Invalid {
+        metadata: Option<Box<MetaObject>>,
+        cause: Cause,
+        revision: i64,
+    },
+}
+
+/// The objects of some shards at one revision.
+pub(super) struct Listing<K> {
+    pub(super) shards: Vec<Since>,
+    pub(super) revision: i64,
+    pub(super) objects: Vec<Decoded<K>>,
+}
+
+/// A decoded [`RawEvent`].
+pub(super) enum WatchEvent<K> {
+    Written(Decoded<K>),
+    Deleted(Decoded<K>),
+    Bookmark(i64),
+    Progress(i64),
+}
+
+/// The stages of a watch, in order.
+pub(super) enum WatchUpdate<K> {
+    /// With the means to request progress, if the transport has any.
+    Opened(Option<Box<dyn Progress>>),
+    Events(Vec<WatchEvent<K>>),
+    Closed(Result<(), Error>),
+}
+
+impl<K: Kept> Reflector<K> {
+    fn request(&self, verb: &'static str, cover: &Cover, shards: &[Since]) -> Request {
+        let mut request = Request::new(verb, &self.resource, &self.namespace, "");
+        request.metadata_only = self.metadata_only;
+        let mut selection = self.selection.clone();
+        selection.shard_selector = cover.selector(shards).map(|selector| selector.to_string());
+        request.options = serde_json::to_value(selection).unwrap_or_default();
+        request
+    }
+
+    /// Lists all shards.
+    pub(super) fn list(self: Arc<Self>, cover: &Cover) -> impl Future<Output = Result<Listing<K>, Error>> + use<K> {
+        let shards = cover.all();
+        let request = self.request("list", cover, &shards);
+        async move { self.fetch(&request, &shards).await }
+    }
+
+    /// Lists the shards that have not been listed yet, and retries until that succeeds.
+    pub(super) fn list_missing(self: Arc<Self>, cover: &Cover) -> impl Future<Output = Listing<K>> + use<K> {
+        let shards = cover.missing();
+        let request = self.request("list", cover, &shards);
+        async move {
+            let mut backoff = backoff();
+            loop {
+                match self.fetch(&request, &shards).await {
+                    Ok(listing) => return listing,
+                    Err(error) => self.log_failure(&error, true),
+                }
+                tokio::time::sleep(backoff.wait()).await;
+            }
+        }
+    }
+
+    async fn fetch(&self, request: &Request, shards: &[Since]) -> Result<Listing<K>, Error> {
+        let listed = self.client.list(request).await?;
+        let raw =
+            listed.items.into_iter().map(|item| RawObject { object: item.object, revision: 0, cause: item.cause });
+        let objects = raw.map(|raw| self.decode(&raw)).collect();
+        Ok(Listing { shards: shards.to_vec(), revision: listed.revision, objects })
+    }
+
+    /// Watches the listed shards from their revision, until the watch ends.
+    pub(super) fn watch(
+        self: Arc<Self>,
+        cover: &Cover,
+        updates: mpsc::Sender<WatchUpdate<K>>,
+    ) -> impl Future<Output = Result<(), Error>> + use<K> {
+        let shards: Vec<Since> = cover.shards().collect();
+        let mut request = self.request("watch", cover, &shards);
+        if let Some(options) = request.options.as_object_mut() {
+            options.insert("resourceVersion".into(), json!(cover.revision().to_string()));
+            options.insert("allowWatchBookmarks".into(), json!(true));
+            options.insert("timeoutSeconds".into(), json!(rand::random_range(300..600)));
+        }
+        async move {
+            let mut stream = self.client.watch(&request).await?;
+            let _ = updates.send(WatchUpdate::Opened(stream.progress.take())).await;
+            let mut received = Vec::new();
+            while stream.events.recv_many(&mut received, BATCH).await > 0 {
+                // An error is the last item of a stream. The events before it are still delivered.
+                let failure = received.pop_if(|item| item.is_err()).transpose();
+                let events: Vec<_> =
+                    std::mem::take(&mut received).into_iter().flatten().map(|event| self.decode_event(event)).collect();
+                if !events.is_empty() {
+                    let _ = updates.send(WatchUpdate::Events(events)).await;
+                }
+                failure?;
+            }
+            Ok(())
+        }
+    }
+
+    fn decode_event(&self, event: RawEvent) -> WatchEvent<K> {
+        match event {
+            RawEvent::Added(raw) | RawEvent::Modified(raw) => WatchEvent::Written(self.decode(&raw)),
+            RawEvent::Deleted(raw) => WatchEvent::Deleted(self.decode(&raw)),
+            RawEvent::Bookmark(revision) => WatchEvent::Bookmark(revision),
+            RawEvent::Progress(revision) => WatchEvent::Progress(revision),
+        }
+    }
+
+    fn decode(&self, raw: &RawObject) -> Decoded<K> {
+        let mut object: K = match decode(&self.resource.kind, &raw.object) {
+            Ok(object) => object,
+            Err(error) => return self.invalid(raw, &error),
+        };
+        object.trim();
+        if let Some(transform) = &self.transform {
+            transform(&mut object);
+        }
+        let revision = if raw.revision > 0 { raw.revision } else { object.revision() };
+        // Deserialized vectors have a capacity of at least four and mostly hold one item. Cloning shrinks them.
+        Decoded::Object(Entry { object: Arc::new(object.clone()), cause: raw.cause, revision })
+    }
+
+    /// Reports an object that cannot be decoded.
+    fn invalid(&self, raw: &RawObject, error: &Error) -> Decoded<K> {
+        let resource = self.resource.group_resource();
+        let metadata: Option<MetaObject> = decode(&self.resource.kind, &raw.object).ok();
+        let key = metadata.as_ref().map(|metadata| metadata.key().to_string()).unwrap_or_default();
+        metrics::counter!("trireme_informer_unreadable_total", "resource" => resource.clone()).increment(1);
+        tracing::error!(%resource, key, %error, "skipping an object that cannot be decoded");
+        let revision = if raw.revision > 0 { raw.revision } else { metadata.as_ref().map_or(0, Kept::revision) };
+        Decoded::Invalid { metadata: metadata.map(Box::new), cause: raw.cause, revision }
+    }
+
+    /// Logs a failed list or watch.
+    pub(super) fn log_failure(&self, error: &Error, has_synced: bool) {
+        let resource = self.resource.group_resource();
+        match error.code() {
+            Some(410) => tracing::debug!(resource, "the watch's revision was compacted; relisting"),
+            Some(403) if self.fleeting && has_synced => tracing::debug!(resource, %error, "access was revoked"),
+            Some(_) => tracing::warn!(resource, %error, "list or watch failed"),
+            // The transport logs a broken connection once for all its users.
+            None => tracing::debug!(resource, %error, "list or watch failed"),
+        }
+    }
+}
+
+/// The backoff after a failed list or watch.
+pub(super) fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(10))
+}

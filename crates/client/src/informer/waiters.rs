@@ -1,0 +1,75 @@
+//! The callers that wait for an informer to reach a revision. No I/O.
+
+use std::collections::VecDeque;
+
+use tokio::sync::oneshot;
+
+/// A request to be notified.
+#[derive(Debug, actix::Message)]
+#[rtype(result = "()")]
+pub(super) enum Waiter {
+    /// Once everything up to this revision is in the store.
+    Revision(i64, oneshot::Sender<()>),
+    /// Once everything up to the server's current revision is in the store. The reply is that revision.
+    Refresh(oneshot::Sender<i64>),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    revisions: Vec<(i64, oneshot::Sender<()>)>,
+    /// The refreshes for which no request has been sent. An earlier request cannot serve them.
+    refreshes: Vec<oneshot::Sender<i64>>,
+    /// The lists and progress requests in flight, in order, each with its refreshes.
+    requested: VecDeque<Vec<oneshot::Sender<i64>>>,
+}
+
+impl Waiters {
+    pub(super) fn add(&mut self, waiter: Waiter) {
+        match waiter {
+            Waiter::Revision(revision, reply) => self.revisions.push((revision, reply)),
+            Waiter::Refresh(reply) => self.refreshes.push(reply),
+        }
+    }
+
+    /// Whether a refresh needs a request.
+    pub(super) fn need_request(&self) -> bool {
+        !self.refreshes.is_empty()
+    }
+
+    /// Whether every waiter is covered by a request in flight.
+    pub(super) fn are_covered(&self) -> bool {
+        self.revisions.is_empty() && self.refreshes.is_empty()
+    }
+
+    /// Records that a list or a progress request was sent.
+    pub(super) fn request_sent(&mut self) {
+        self.requested.push_back(std::mem::take(&mut self.refreshes));
+    }
+
+    /// Records that the requests in flight will get no response.
+    pub(super) fn requests_lost(&mut self) {
+        self.refreshes.extend(self.requested.drain(..).flatten());
+    }
+
+    /// Replies to the refreshes of the oldest request, whose response had this revision.
+    pub(super) fn request_finished(&mut self, revision: i64) {
+        for reply in self.requested.pop_front().into_iter().flatten() {
+            let _ = reply.send(revision);
+        }
+    }
+
+    /// Replies to the waiters for revisions up to this one.
+    pub(super) fn reached(&mut self, revision: i64) {
+        for (_, reply) in self.revisions.extract_if(.., |(wanted, _)| *wanted <= revision) {
+            let _ = reply.send(());
+        }
+    }
+
+    /// Replies to all waiters, because an informer without shards has nothing to catch up with.
+    pub(super) fn release(&mut self, revision: i64) {
+        self.requests_lost();
+        self.request_sent();
+        self.request_finished(revision);
+        self.reached(i64::MAX);
+    }
+}

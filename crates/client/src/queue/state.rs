@@ -1,0 +1,155 @@
+//! The state of a work queue. No I/O: the caller passes in the time.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::hash::Hash;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use trireme_service::backoff::exponential;
+
+use crate::wake::Wakes;
+
+const FIRST_RETRY: Duration = Duration::from_millis(5);
+const LONGEST_RETRY: Duration = Duration::from_secs(1000);
+
+/// A queued key and its causes.
+#[derive(Debug, Clone)]
+pub struct Work<K> {
+    /// The key.
+    pub key: K,
+    /// The causes of its changes since its last reconciliation.
+    pub wakes: Wakes,
+}
+
+/// When a delayed key is due, and a sequence number that makes this unique.
+type Slot = (Instant, u64);
+
+#[derive(Debug)]
+pub(crate) struct Queue<K> {
+    /// The queued keys that are not in progress, oldest first.
+    ready: VecDeque<K>,
+    /// All queued keys, with their causes and the time at which they were added.
+    dirty: HashMap<K, (Wakes, Instant)>,
+    processing: HashSet<K>,
+    delayed: BTreeMap<Slot, Work<K>>,
+    slots: HashMap<K, Slot>,
+    sequence: u64,
+    failures: HashMap<K, u32>,
+}
+
+impl<K> Default for Queue<K> {
+    fn default() -> Self {
+        Self {
+            ready: VecDeque::new(),
+            dirty: HashMap::new(),
+            processing: HashSet::new(),
+            delayed: BTreeMap::new(),
+            slots: HashMap::new(),
+            sequence: 0,
+            failures: HashMap::new(),
+        }
+    }
+}
+
+impl<K: Clone + Eq + Hash> Queue<K> {
+    /// Queues a key. Returns false if it was queued already, in which case the causes are merged.
+    pub(crate) fn add(&mut self, Work { key, wakes }: Work<K>, now: Instant) -> bool {
+        match self.dirty.entry(key) {
+            Entry::Occupied(mut dirty) => {
+                dirty.get_mut().0.merge(wakes);
+                false
+            }
+            Entry::Vacant(vacant) => {
+                if !self.processing.contains(vacant.key()) {
+                    self.ready.push_back(vacant.key().clone());
+                }
+                vacant.insert((wakes, now));
+                true
+            }
+        }
+    }
+
+    /// Queues a key at a later time. Of two times for one key, the earlier applies.
+    pub(crate) fn add_at(&mut self, mut work: Work<K>, mut due: Instant) {
+        if let Some(slot) = self.slots.remove(&work.key)
+            && let Some(earlier) = self.delayed.remove(&slot)
+        {
+            due = due.min(slot.0);
+            work.wakes.merge(earlier.wakes);
+        }
+        self.sequence += 1;
+        self.slots.insert(work.key.clone(), (due, self.sequence));
+        self.delayed.insert((due, self.sequence), work);
+    }
+
+    /// Records a failure, and queues the key after its backoff.
+    pub(crate) fn retry(&mut self, work: Work<K>, now: Instant) {
+        let failures = self.failures.entry(work.key.clone()).or_default();
+        let delay = exponential(FIRST_RETRY, LONGEST_RETRY, *failures);
+        *failures = failures.saturating_add(1);
+        self.add_at(work, now + delay);
+    }
+
+    /// Resets a key's backoff.
+    pub(crate) fn forget(&mut self, key: &K) {
+        self.failures.remove(key);
+    }
+
+    pub(crate) fn failures(&self, key: &K) -> u32 {
+        self.failures.get(key).copied().unwrap_or(0)
+    }
+
+    /// When the next delayed key is due.
+    pub(crate) fn next_due(&self) -> Option<Instant> {
+        self.delayed.first_key_value().map(|((due, _), _)| *due)
+    }
+
+    /// Queues the delayed keys that are due, and returns how many of them were not queued already.
+    pub(crate) fn add_due(&mut self, now: Instant) -> u64 {
+        let mut added = 0;
+        while let Some(entry) = self.delayed.first_entry().filter(|entry| entry.key().0 <= now) {
+            let work = entry.remove();
+            self.slots.remove(&work.key);
+            added += u64::from(self.add(work, now));
+        }
+        added
+    }
+
+    /// Takes the oldest ready key, which is then in progress until [`Self::done`]. Also returns when it was added.
+    pub(crate) fn pop(&mut self) -> Option<(Work<K>, Instant)> {
+        let (key, (wakes, added)) = self.dirty.remove_entry(&self.ready.pop_front()?)?;
+        self.processing.insert(key.clone());
+        Some((Work { key, wakes }, added))
+    }
+
+    /// Finishes a key. If it was added meanwhile, it becomes ready.
+    pub(crate) fn done(&mut self, key: &K) {
+        if let Some(key) = self.processing.take(key).filter(|key| self.dirty.contains_key(key)) {
+            self.ready.push_back(key);
+        }
+    }
+
+    pub(crate) fn processing(&self) -> impl Iterator<Item = &K> {
+        self.processing.iter()
+    }
+
+    /// Removes the matching keys. One in progress stays so until [`Self::done`], but is not queued again.
+    pub(crate) fn drop_keys(&mut self, matches: impl Fn(&K) -> bool) {
+        self.ready.retain(|key| !matches(key));
+        self.dirty.retain(|key, _| !matches(key));
+        self.delayed.retain(|_, work| !matches(&work.key));
+        self.slots.retain(|key, _| !matches(key));
+        self.failures.retain(|key, _| !matches(key));
+    }
+
+    /// The number of keys that are ready.
+    pub(crate) fn ready(&self) -> usize {
+        self.ready.len()
+    }
+
+    /// The number of queued keys, including those that were added again while in progress.
+    pub(crate) fn depth(&self) -> usize {
+        self.dirty.len()
+    }
+}

@@ -1,0 +1,42 @@
+//! Kubernetes' `workqueue_*` metrics.
+
+use trireme_client::Controller;
+use trireme_testkit::poll;
+
+use crate::restarts::start;
+use crate::{Door, Stage};
+
+fn metric(name: &str) -> f64 {
+    let series = format!(r#"workqueue_{name}{{name="measured"}} "#);
+    let text = trireme_telemetry::metrics_text();
+    text.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).unwrap_or(f64::NAN)
+}
+
+async fn reaches(name: &str, value: f64) {
+    poll::holds(&format!("workqueue_{name} is {value}"), || metric(name) == value).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn they_keep_moving_while_all_workers_hang() {
+    crate::init_telemetry();
+    let stage = Stage::new(Door::Grpc).await;
+    stage.fake.put("configmaps", "default", "slow-1", "1");
+    let (_, reconciler) = start(&stage, Controller::new("measured"), 2);
+    poll::holds("the first key hangs", || reconciler.started("slow-1") == 1).await.unwrap();
+    for name in ["slow-2", "waits", "waits", "fails-once"] {
+        stage.fake.put("configmaps", "default", name, "1");
+    }
+    reaches("depth", 2.0).await;
+    reaches("adds_total", 4.0).await;
+    reaches("queue_duration_seconds_count", 2.0).await;
+    poll::holds("the oldest key ages", || metric("longest_running_processor_seconds") > 1.0).await.unwrap();
+    let is_a_sum = || metric("unfinished_work_seconds") > metric("longest_running_processor_seconds") + 0.5;
+    poll::holds("both keys count as unfinished", is_a_sum).await.unwrap();
+
+    reconciler.open();
+    reaches("work_duration_seconds_count", 5.0).await;
+    reaches("unfinished_work_seconds", 0.0).await;
+    reaches("longest_running_processor_seconds", 0.0).await;
+    assert_eq!(["depth", "adds_total", "retries_total"].map(metric), [0.0, 5.0, 1.0]);
+    assert!(metric("work_duration_seconds_sum") > 1.0);
+}
