@@ -4,7 +4,7 @@
 //! [`algorithm`] runs the filter and score [`plugins`], and [`preemption`] selects victims. Pending Pods are in the
 //! [`queue`], and nodes with their bound and assumed Pods in the [`cache`]; both are plain data.
 //!
-//! One actor (`driver`) owns the queue and the cache. It receives informer events, schedules one Pod at a time, and never
+//! One supervised actor (`driver`) owns the queue and the cache. It receives informer events, schedules one Pod at a time, and never
 //! waits for the network: bindings and status updates are written by tasks.
 //!
 //! Invariants:
@@ -53,7 +53,7 @@ pub async fn run(context: Context, config: Config) -> Result<(), Error> {
     let host_name = trireme_service::hostname()?;
     let settings = claims::Settings::single("trireme-scheduler-0", host_name.clone()).duration(config.claim_duration);
     let claim = ShardLease::start(&client, settings, &tasks);
-    driver::Scheduler::start(driver::Parts {
+    let _scheduler = driver::Scheduler::start(driver::Parts {
         client: client.clone(),
         claim,
         clock: Clock::system(),

@@ -12,7 +12,8 @@ use trireme_telemetry::SpanExt as _;
 
 use super::attempt::attempted;
 use super::bind::{Binder, Failure, LEASE_LOST, failed};
-use super::{Report, Scheduler, report};
+use super::inputs::Report;
+use super::{Scheduler, report};
 use crate::framework::{Permit, Reservation};
 use crate::hints::ClusterEvent;
 use crate::queue::Waiting;
@@ -130,8 +131,8 @@ impl Scheduler {
 
     fn write_in_slot(&mut self, write: impl Future<Output = Report> + Send + 'static) {
         self.bindings += 1;
-        let reports = self.reports.clone();
-        self.parts.tasks.spawn("bind", async move {
+        let (reports, write) = (self.reports.clone(), self.writes.track_future(write));
+        self.spawn("bind", async move {
             let _ = reports.send(write.await).await;
         });
     }

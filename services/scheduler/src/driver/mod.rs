@@ -1,41 +1,49 @@
-//! The scheduling actor. It owns the cache and the queue, schedules one Pod at a time, and leaves all writes to tasks.
+//! The supervised scheduling actor. It owns the cache and the queue, schedules one Pod at a time, and leaves all writes to
+//! tasks.
 //!
 //! Only the leader schedules. The other replicas keep their caches current, so that they can take over at once.
+//!
+//! After a panic, a new actor rebuilds the cache and the queue from the informers. It does not know which Pods the previous
+//! one had assumed, so it schedules only once that one's bindings have finished and the informers have seen them.
 
 mod attempt;
 mod bind;
 mod binding_cycle;
 mod feed;
+mod inputs;
 mod replicas;
 mod report;
 mod storage;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::task::{self, Poll};
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Namespace, Node};
+use actix::{Actor, Context, Handler};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use trireme_client::{Client, Clock, Fence, SeriesRecorder, ShardLease, Subscription, Tasks};
+use tokio_util::task::TaskTracker;
+use trireme_client::{Client, Clock, Fence, SeriesRecorder, ShardLease, Tasks};
+use trireme_service::actor::{self, Address, Limits, Timer};
 
 use crate::algorithm::{AtRandom, TieBreak};
 use crate::cache::Cache;
-use crate::model::SlimPod;
 use crate::plugins::Profile;
 use crate::queue::Queue;
 
-use bind::Failure;
 use binding_cycle::Placement;
 use feed::Informers;
-use storage::StorageEvents;
+use inputs::{Input, Inputs, Report};
 
 /// The maximum number of bindings in flight, and the capacity of the channel for their results.
 const BINDINGS: usize = 100;
-/// The longest time that the actor sleeps without an event.
-const IDLE: Duration = Duration::from_secs(30);
 
 /// The actor's dependencies and settings.
+#[derive(Clone)]
 pub(crate) struct Parts {
     pub(crate) client: Client,
     pub(crate) claim: ShardLease,
@@ -44,16 +52,6 @@ pub(crate) struct Parts {
     pub(crate) scheduler_name: String,
     pub(crate) host_name: String,
     pub(crate) trace_window: Duration,
-}
-
-/// The results of tasks.
-enum Report {
-    /// All informers have caught up with the lease of this epoch.
-    Fresh(i64),
-    /// The PreBind writes have finished.
-    PreBound(Box<Placement>, Result<(), Failure>),
-    /// The binding has been written or has failed.
-    Bound(Box<Placement>, Result<(), Failure>),
 }
 
 pub(crate) struct Scheduler {
@@ -66,109 +64,136 @@ pub(crate) struct Scheduler {
     queue: Queue,
     /// Where the next search through the nodes begins.
     start: usize,
-    /// The epoch of the lease, while this replica leads.
+    /// The epoch of the lease, while it is held.
+    held: Option<i64>,
+    /// The same, once the informers have caught up with it.
     leading: Option<i64>,
     /// How many bind slots are taken.
     bindings: usize,
     awaiting_permit: VecDeque<Box<Placement>>,
+    inputs: Inputs,
     reports: mpsc::Sender<Report>,
+    next_due: Timer,
+    /// The service's runtime, on which the tasks run.
+    runtime: Handle,
+    /// The PreBind and Bind writes in flight, including those of earlier actors.
+    writes: TaskTracker,
 }
 
-/// The actor's inputs.
-struct Inputs {
-    pods: Subscription<SlimPod>,
-    nodes: Subscription<Node>,
-    namespaces: Subscription<Namespace>,
-    storage: StorageEvents,
-    reports: mpsc::Receiver<Report>,
+impl Actor for Scheduler {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        // Only writes of the current epoch can still succeed, so a later one need not wait for them.
+        let earlier_writes = self.writes.clone();
+        self.lease_changed(async move { earlier_writes.wait().await });
+        actor::poll_inputs(context, Self::poll_input);
+    }
 }
 
-// === impl Scheduler ===
+impl Handler<Input> for Scheduler {
+    type Result = ();
+
+    fn handle(&mut self, input: Input, _: &mut Context<Self>) {
+        match input {
+            Input::LeaseChanged => self.lease_changed(async {}),
+            Input::Node(event) => self.node(event),
+            Input::Namespace(event) => self.namespace(event),
+            Input::Storage(event, wakes) => self.storage(&event, &wakes),
+            Input::Pod(event) => self.pod(event),
+            Input::Report(report) => self.report(report),
+            Input::PodReady => self.schedule_next(),
+            Input::Deadline => self.check_permits(),
+        }
+        self.record_queue_sizes();
+    }
+}
 
 impl Scheduler {
-    /// Starts the actor.
-    pub(crate) fn start(parts: Parts) {
+    /// Starts the informers and the actor, which runs until its address is dropped.
+    pub(crate) fn start(parts: Parts) -> Address<Self> {
         let informers = Informers::start(&parts.client, &parts.tasks);
-        let (reports, results) = mpsc::channel(BINDINGS);
-        let inputs = Inputs {
-            pods: informers.pods.subscribe(),
-            nodes: informers.nodes.subscribe(),
-            namespaces: informers.namespaces.subscribe(),
-            storage: informers.storage.subscribe(),
-            reports: results,
-        };
         let instance = format!("{}-{}", parts.scheduler_name, parts.host_name);
         let recorder = SeriesRecorder::new(&parts.client, &parts.scheduler_name, &instance, &parts.clock, &parts.tasks);
-        let tasks = parts.tasks.clone();
-        let scheduler = Self {
-            parts,
-            informers,
-            recorder,
-            profile: Profile::default(),
-            ties: Box::new(AtRandom),
-            cache: Cache::default(),
-            queue: Queue::default(),
-            start: 0,
-            leading: None,
-            bindings: 0,
-            awaiting_permit: VecDeque::new(),
-            reports,
+        let (runtime, writes) = (Handle::current(), TaskTracker::new());
+        // A closed tracker still accepts tasks, and can be waited for whenever it is empty.
+        writes.close();
+        let factory = move || {
+            let (reports, results) = mpsc::channel(BINDINGS);
+            Self {
+                parts: parts.clone(),
+                informers: informers.clone(),
+                recorder: recorder.clone(),
+                profile: Profile::default(),
+                ties: Box::new(AtRandom),
+                cache: Cache::default(),
+                queue: Queue::default(),
+                start: 0,
+                held: None,
+                leading: None,
+                bindings: 0,
+                awaiting_permit: VecDeque::new(),
+                inputs: Inputs::subscribe(&parts.claim, &informers, results),
+                reports,
+                next_due: Timer::default(),
+                runtime: runtime.clone(),
+                writes: writes.clone(),
+            }
         };
-        tasks.spawn("scheduler", scheduler.run(inputs));
+        actor::spawn("scheduler", factory, Limits::default())
     }
 
-    async fn run(mut self, mut inputs: Inputs) {
-        let mut claim = self.parts.claim.watch();
-        self.claim_changed();
-        loop {
-            let ready = self.leading.is_some() && self.has_bind_slot() && self.queue.has_next(Instant::now());
-            let wait = self.next_due();
-            tokio::select! {
-                biased;
-                changed = claim.changed() => match changed {
-                    Ok(()) => self.claim_changed(),
-                    Err(_) => return,
-                },
-                Some(event) = inputs.nodes.recv() => self.node(event),
-                Some(event) = inputs.namespaces.recv() => self.namespace(event),
-                Some((event, wakes)) = inputs.storage.recv() => self.storage(&event, &wakes),
-                Some(event) = inputs.pods.recv() => self.pod(event),
-                Some(report) = inputs.reports.recv() => self.report(report),
-                () = std::future::ready(()), if ready => self.next(),
-                () = tokio::time::sleep_until(wait) => self.check_permits(),
-            }
-            self.record_queue_sizes();
+    /// A Pod is scheduled only when no event is waiting, so that it is placed on the newest state.
+    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input> {
+        if let Some(input) = self.inputs.poll_next(cx) {
+            return Poll::Ready(input);
         }
+        if self.can_schedule() && self.queue.has_next(Instant::now()) {
+            return Poll::Ready(Input::PodReady);
+        }
+        self.next_due.set(self.next_deadline());
+        if self.next_due.poll_expired(cx) { Poll::Ready(Input::Deadline) } else { Poll::Pending }
     }
 
     fn has_bind_slot(&self) -> bool {
         self.bindings < BINDINGS
     }
 
-    /// When a Pod becomes due, or its wait for a permit times out, without anything happening.
-    fn next_due(&self) -> Instant {
-        let now = Instant::now();
-        let deadlines = self.awaiting_permit.iter().map(|placement| placement.deadline);
-        let idle = deadlines.filter(|deadline| *deadline > now).fold(now + IDLE, Instant::min);
-        match self.leading {
-            Some(_) => self.queue.next_due().map_or(idle, |due| due.min(idle)),
-            None => idle,
-        }
+    fn can_schedule(&self) -> bool {
+        self.leading.is_some() && self.has_bind_slot()
     }
 
-    /// Pauses when the lease is lost. After acquiring it, scheduling starts once the informers have caught up.
-    fn claim_changed(&mut self) {
+    /// When a Pod becomes due, or its wait for a permit times out, without anything happening.
+    fn next_deadline(&self) -> Option<Instant> {
+        let permits = self.awaiting_permit.iter().map(|placement| placement.deadline);
+        let pods = self.queue.next_due().filter(|_| self.can_schedule());
+        // Without a free slot, the next binding to finish checks the permits.
+        permits.filter(|_| self.has_bind_slot()).chain(pods).min()
+    }
+
+    /// Runs a task on the service's runtime, so that its requests do not share the actor's thread.
+    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let _runtime = self.runtime.enter();
+        self.parts.tasks.spawn(name, task);
+    }
+
+    /// Pauses when the lease is lost. After acquiring it, scheduling starts once `settled` has completed and the informers
+    /// have caught up.
+    fn lease_changed(&mut self, settled: impl Future<Output = ()> + Send + 'static) {
         let held = self.parts.claim.holdings().epoch(0);
-        if self.leading.is_some() && self.leading != held {
+        if std::mem::replace(&mut self.held, held) == held {
+            return;
+        }
+        if self.leading.take().is_some() {
             tracing::info!("lost the leader lease; pausing scheduling");
-            self.leading = None;
             self.cache.forget_all();
             self.check_permits();
         }
         if let Some(epoch) = held {
             tracing::info!(epoch, "acquired the leader lease; waiting for informers to sync");
             let (informers, reports) = (self.informers.clone(), self.reports.clone());
-            self.parts.tasks.spawn("informer-sync", async move {
+            self.spawn("informer-sync", async move {
+                settled.await;
                 informers.refresh().await;
                 let _ = reports.send(Report::Fresh(epoch)).await;
             });
@@ -185,7 +210,7 @@ impl Scheduler {
     fn report(&mut self, report: Report) {
         match report {
             Report::Fresh(epoch) => {
-                if self.parts.claim.holdings().epoch(0) == Some(epoch) {
+                if self.held == Some(epoch) {
                     tracing::info!(epoch, "started scheduling");
                     self.leading = Some(epoch);
                 }
@@ -195,8 +220,7 @@ impl Scheduler {
         }
     }
 
-    /// Schedules the next Pod.
-    fn next(&mut self) {
+    fn schedule_next(&mut self) {
         let Some(waiting) = self.queue.pop(Instant::now()) else { return };
         if waiting.pod.is_terminating() {
             self.queue.done(waiting.pod.uid());

@@ -73,7 +73,7 @@ impl Scheduler {
             }
         };
         let span = tracing::Span::current();
-        self.parts.tasks.spawn("report-failure", context::fenced(fence, writes).instrument(span));
+        self.spawn("report-failure", context::fenced(fence, writes).instrument(span));
     }
 }
 

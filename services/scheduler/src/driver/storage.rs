@@ -1,10 +1,13 @@
 //! The informers of storage objects, merged into one stream of events.
 
+use futures::stream::{self, BoxStream, StreamExt as _};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
-use trireme_client::{Change, Client, Event, Informer, Subscription, Tasks, Wakes};
+use trireme_client::{Change, Client, Informer, Kept, Tasks, Wakes};
 
 use crate::hints::StorageEvent;
+
+type Events = BoxStream<'static, (StorageEvent, Wakes)>;
 
 #[derive(Debug, Clone)]
 pub(super) struct StorageInformers {
@@ -15,16 +18,6 @@ pub(super) struct StorageInformers {
     csi_nodes: Informer<CSINode>,
     capacities: Informer<CSIStorageCapacity>,
     attachments: Informer<VolumeAttachment>,
-}
-
-pub(super) struct StorageEvents {
-    claims: Subscription<PersistentVolumeClaim>,
-    volumes: Subscription<PersistentVolume>,
-    classes: Subscription<StorageClass>,
-    drivers: Subscription<CSIDriver>,
-    csi_nodes: Subscription<CSINode>,
-    capacities: Subscription<CSIStorageCapacity>,
-    attachments: Subscription<VolumeAttachment>,
 }
 
 impl StorageInformers {
@@ -52,34 +45,22 @@ impl StorageInformers {
         );
     }
 
-    pub(super) fn subscribe(&self) -> StorageEvents {
-        StorageEvents {
-            claims: self.claims.subscribe(),
-            volumes: self.volumes.subscribe(),
-            classes: self.classes.subscribe(),
-            drivers: self.drivers.subscribe(),
-            csi_nodes: self.csi_nodes.subscribe(),
-            capacities: self.capacities.subscribe(),
-            attachments: self.attachments.subscribe(),
-        }
+    /// Subscribes to all events, each with its cause.
+    pub(super) fn events(&self) -> Events {
+        let all = [
+            tagged(&self.claims, StorageEvent::Claim),
+            tagged(&self.volumes, StorageEvent::Volume),
+            tagged(&self.classes, StorageEvent::Class),
+            tagged(&self.drivers, StorageEvent::Driver),
+            tagged(&self.csi_nodes, StorageEvent::CsiNode),
+            tagged(&self.capacities, StorageEvent::Capacity),
+            tagged(&self.attachments, StorageEvent::Attachment),
+        ];
+        // `select_all` may yield while events are waiting, and the actor would take that for having caught up.
+        all.into_iter().fold(stream::empty().boxed(), |merged, next| stream::select(merged, next).boxed())
     }
 }
 
-impl StorageEvents {
-    /// The next event and its cause. Cancel safe.
-    pub(super) async fn recv(&mut self) -> Option<(StorageEvent, Wakes)> {
-        fn tagged<K>(event: Event<K>, tag: fn(Change<K>) -> StorageEvent) -> Option<(StorageEvent, Wakes)> {
-            Some((tag(event.change), event.cause.into()))
-        }
-        tokio::select! {
-            Some(event) = self.claims.recv() => tagged(event, StorageEvent::Claim),
-            Some(event) = self.volumes.recv() => tagged(event, StorageEvent::Volume),
-            Some(event) = self.classes.recv() => tagged(event, StorageEvent::Class),
-            Some(event) = self.drivers.recv() => tagged(event, StorageEvent::Driver),
-            Some(event) = self.csi_nodes.recv() => tagged(event, StorageEvent::CsiNode),
-            Some(event) = self.capacities.recv() => tagged(event, StorageEvent::Capacity),
-            Some(event) = self.attachments.recv() => tagged(event, StorageEvent::Attachment),
-            else => None,
-        }
-    }
+fn tagged<K: Kept>(informer: &Informer<K>, tag: fn(Change<K>) -> StorageEvent) -> Events {
+    informer.subscribe().into_stream().map(move |event| (tag(event.change), event.cause.into())).boxed()
 }

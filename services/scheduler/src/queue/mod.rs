@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use trireme_client::backoff::exponential;
 use trireme_client::{Wakes, wake::Reacted};
 
 use crate::model::PodInfo;
@@ -113,8 +114,7 @@ impl Waiting {
 
     /// When the backoff after its last attempt ends.
     fn backoff_over(&self) -> Option<Instant> {
-        let exponent = self.failures.checked_sub(1)?;
-        let wait = FIRST_BACKOFF.saturating_mul(1 << exponent.min(10)).min(LONGEST_BACKOFF);
+        let wait = exponential(FIRST_BACKOFF, LONGEST_BACKOFF, self.failures.checked_sub(1)?);
         Some(self.last_attempt? + wait)
     }
 }
