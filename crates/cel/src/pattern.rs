@@ -3,9 +3,10 @@
 //! A short pattern can compile to megabytes (`\pL{200}`), and compiling is much slower than matching, so all patterns share
 //! one cache of a fixed size.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
+use moka::policy::EvictionPolicy;
+use moka::sync::Cache;
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 
@@ -16,36 +17,23 @@ const LARGEST: usize = 32 << 20;
 /// The size of one pattern's search cache, in bytes. It is counted as fully used.
 const SCRATCH: usize = 128 << 10;
 /// The cache's capacity, in bytes.
-const CAPACITY: usize = 256 << 20;
+const CAPACITY: u64 = 256 << 20;
 
 /// A compiled pattern or its error. Errors are cached too, since they take as long to compute.
 type Compiled = Result<Arc<Regex>, Error>;
 
-/// The cache of compiled patterns. The oldest are evicted first.
-#[derive(Default)]
-struct Cache {
-    known: HashMap<Arc<str>, Compiled>,
-    /// The patterns in insertion order, each with its size in bytes.
-    arrivals: VecDeque<(Arc<str>, usize)>,
-    bytes: usize,
+/// Creates a cache of at most `capacity` bytes, which evicts the least recently used pattern first.
+fn cache(capacity: u64) -> Cache<String, Compiled> {
+    Cache::builder()
+        .max_capacity(capacity)
+        .weigher(|pattern: &String, compiled| size(pattern, compiled))
+        .eviction_policy(EvictionPolicy::lru())
+        .build()
 }
 
-impl Cache {
-    fn insert(&mut self, pattern: &str, compiled: Compiled, size: usize) {
-        let pattern = Arc::<str>::from(pattern);
-        // Two threads may have compiled it concurrently.
-        if self.known.insert(pattern.clone(), compiled).is_some() {
-            return;
-        }
-        self.arrivals.push_back((pattern, size));
-        self.bytes += size;
-        while self.bytes > CAPACITY
-            && let Some((oldest, size)) = self.arrivals.pop_front()
-        {
-            self.known.remove(&oldest);
-            self.bytes -= size;
-        }
-    }
+fn size(pattern: &str, compiled: &Compiled) -> u32 {
+    let bytes = SCRATCH + pattern.len() + compiled.as_ref().map_or(pattern.len(), |regex| regex.memory_usage());
+    u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 /// Compiles a regular expression in Go's syntax.
@@ -53,14 +41,18 @@ impl Cache {
 /// # Errors
 /// The pattern is invalid, or takes more than 32 MiB.
 pub fn compile(pattern: &str) -> Result<Arc<Regex>, Error> {
-    static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
-    let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(known) = cache().known.get(pattern) {
-        return known.clone();
+    static CACHE: LazyLock<Cache<String, Compiled>> = LazyLock::new(|| cache(CAPACITY));
+    compile_in(&CACHE, pattern)
+}
+
+fn compile_in(cache: &Cache<String, Compiled>, pattern: &str) -> Compiled {
+    if let Some(cached) = cache.get(pattern) {
+        return cached;
     }
     let compiled = build(pattern);
-    let size = SCRATCH + pattern.len() + compiled.as_ref().map_or(pattern.len(), |regex| regex.memory_usage());
-    cache().insert(pattern, compiled.clone(), size);
+    cache.insert(pattern.to_owned(), compiled.clone());
+    // moka would evict only after dozens of inserts, which can be gigabytes here.
+    cache.run_pending_tasks();
     compiled
 }
 
@@ -191,19 +183,12 @@ mod tests {
     }
 
     #[test]
-    fn few_large_ones_are_kept() {
-        let mut cache = Cache::default();
-        let kept = ["a", "a", "b", "c", "d"].map(|pattern| {
-            cache.insert(pattern, compile(pattern), CAPACITY / 3);
-            cache.known.len()
-        });
-        assert_eq!(kept, [1, 1, 2, 3, 3]);
-    }
-
-    #[test]
-    fn what_came_long_ago_keeps_no_new_ones_out() {
-        let mut cache = Cache::default();
-        (0..1000).for_each(|n| cache.insert(&n.to_string(), compile("a"), CAPACITY / 100));
-        assert!((900..1000).all(|n| cache.known.contains_key(&*n.to_string())));
+    fn the_cache_is_bounded_and_admits_new_patterns() {
+        // Room for three small patterns and not for four.
+        let cache = cache(4 * SCRATCH as u64);
+        for pattern in ["a", "a", "b", "c", "a", "d"] {
+            compile_in(&cache, pattern).unwrap();
+        }
+        assert_eq!(["a", "b", "c", "d"].map(|pattern| cache.contains_key(pattern)), [true, false, true, true]);
     }
 }

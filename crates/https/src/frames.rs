@@ -1,6 +1,7 @@
-//! Tracks the frame boundaries in an HTTP/2 server's output.
+//! Tracks the frame boundaries of an HTTP/2 connection.
 //!
-//! Actix never sends GOAWAY, so [`retire`] inserts one between two frames.
+//! Actix never sends GOAWAY, so [`retire`] inserts one between two frames. It also has no setting for the size of a
+//! request's headers, and would buffer 16 MiB of them, so [`HeaderLimit`] watches the input.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -19,6 +20,10 @@ const GOAWAY: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff, 0, 0,
 const HEADERS: [u8; 3] = [1, 5, 9];
 /// The flag that ends a header block.
 const END_HEADERS: u8 = 4;
+/// The length of the preface that precedes a client's first frame.
+const PREFACE: usize = 24;
+/// The maximum size of a request's header frames, like Go's `MaxHeaderBytes` in kube-apiserver.
+const MAX_HEADER_BLOCK: usize = 1 << 20;
 
 /// Whether the client should reconnect. Shared with the connection's data.
 #[derive(Debug, Clone, Default)]
@@ -54,6 +59,31 @@ struct Place {
     is_open: bool,
     /// Whether any frame was written. The first must be the server's SETTINGS.
     has_begun: bool,
+    /// The size of the latest header block's frames so far.
+    block: usize,
+}
+
+/// Fails a connection whose client sends an oversized header block.
+#[derive(Debug)]
+pub(crate) struct HeaderLimit(Place);
+
+// === impl HeaderLimit ===
+
+impl HeaderLimit {
+    pub(crate) fn new() -> Self {
+        Self(Place { rest: PREFACE, ..Place::default() })
+    }
+
+    /// Checks the next bytes from the client.
+    pub(crate) fn check(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            bytes = &bytes[self.0.step(bytes)..];
+            if self.0.block > MAX_HEADER_BLOCK {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "request headers are too large"));
+            }
+        }
+        Ok(())
+    }
 }
 
 // === impl Frames ===
@@ -138,6 +168,7 @@ impl Place {
             let [high, middle, low, kind, flags, ..] = self.head;
             self.rest = u32::from_be_bytes([0, high, middle, low]) as usize;
             if HEADERS.contains(&kind) {
+                self.block = HEAD + self.rest + if self.is_open { self.block } else { 0 };
                 self.is_open = flags & END_HEADERS == 0;
             }
             self.known = 0;
@@ -171,6 +202,19 @@ mod tests {
 
     fn frame(kind: u8, flags: u8, body: &[u8]) -> Vec<u8> {
         [&[0, 0, body.len() as u8, kind, flags, 0, 0, 0, 1][..], body].concat()
+    }
+
+    #[test]
+    fn only_an_oversized_header_block_fails_the_connection() {
+        let mut limit = HeaderLimit::new();
+        limit.check(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+        let request = [frame(1, 0, &[0; 200]), frame(9, END_HEADERS, &[0; 200]), frame(0, 1, &[1; 200])].concat();
+        request.repeat(10_000).chunks(1000).for_each(|bytes| limit.check(bytes).unwrap());
+
+        let continuation = frame(9, 0, &[0; 247]);
+        limit.check(&frame(1, 0, &[0; 247])).unwrap();
+        limit.check(&continuation.repeat(MAX_HEADER_BLOCK / 256 - 1)).unwrap();
+        assert_eq!(limit.check(&continuation).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 
     #[tokio::test]

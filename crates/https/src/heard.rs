@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::frames::{Frames, Retirement};
+use crate::frames::{Frames, HeaderLimit, Retirement};
 
 /// The read size while waiting for the request head.
 const CHUNK: usize = 4 << 10;
@@ -36,6 +36,8 @@ pub(crate) struct Heard<S> {
     listens: bool,
     /// Tracks the written frames, if enabled.
     frames: Option<Frames>,
+    /// Tracks the frames that are read, for HTTP/2.
+    header_limit: Option<HeaderLimit>,
 }
 
 // === impl Spdy ===
@@ -51,7 +53,8 @@ impl Spdy {
 impl<S> Heard<S> {
     /// Inspects the first head if `listens`, for HTTP/1.1. `frames` tracks the output.
     pub(crate) fn new(stream: S, listens: bool, frames: Option<Frames>) -> Self {
-        Self { stream, spdy: Spdy::default(), held: BytesMut::new(), listens, frames }
+        let header_limit = (!listens).then(HeaderLimit::new);
+        Self { stream, spdy: Spdy::default(), held: BytesMut::new(), listens, frames, header_limit }
     }
 
     /// The handle that makes the client reconnect.
@@ -85,6 +88,11 @@ impl<S> Heard<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for Heard<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
+        if let Some(limit) = &mut this.header_limit {
+            let before = buf.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
+            return Poll::Ready(limit.check(&buf.filled()[before..]));
+        }
         while this.listens {
             let mut chunk = [0; CHUNK];
             let mut read = ReadBuf::new(&mut chunk);

@@ -11,13 +11,13 @@ pub(crate) const TOO_LARGE: &str = "etcdserver: request is too large";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// The store did not respond in time. A write may or may not have committed.
-    #[error("the store did not answer in time: {0}")]
+    #[error("store request timed out: {0}")]
     StoreTimeout(String),
     /// The value is too large for the store.
     #[error("{TOO_LARGE}")]
     TooLarge,
     /// The store rejected the request.
-    #[error("the store refused: {:?}: {}", .0.code(), .0.message())]
+    #[error("store rejected the request: {:?}: {}", .0.code(), .0.message())]
     Refused(#[source] Box<tonic::Status>),
     /// A store server's address is invalid.
     #[error("--etcd-servers {url}: {source}")]
@@ -28,7 +28,7 @@ pub(crate) enum Error {
         source: tonic::transport::Error,
     },
     /// The store ended a watch with an error.
-    #[error("the store's watch broke: {0}")]
+    #[error("store watch failed: {0}")]
     Watch(#[source] Box<tonic::Status>),
     /// The store cancelled a watch for this reason.
     #[error("the store cancelled the watch: {0}")]
@@ -37,7 +37,7 @@ pub(crate) enum Error {
     #[error("the store's watch ended")]
     WatchEnded,
     /// A transaction failed although its comparisons hold.
-    #[error("a transaction failed without a reason")]
+    #[error("transaction failed although its comparisons hold")]
     Unexplained,
     /// The bus can't be used.
     #[error("the bus: {0}")]
@@ -49,7 +49,7 @@ pub(crate) enum Error {
     #[error("the required revision is a future revision")]
     Future,
     /// The store is out of space.
-    #[error("the store's space is exceeded")]
+    #[error("store database space exceeded")]
     NoSpace,
     /// A stored value cannot be read, or a value to be stored cannot be encrypted.
     #[error("stored value of {key}: {source}")]
@@ -87,10 +87,10 @@ pub(crate) enum Error {
     #[error("{0}")]
     Flag(String),
     /// The registry lacks a kind that the server itself needs.
-    #[error("the kind of {0} is missing")]
+    #[error("no kind is registered for {0}")]
     Kind(String),
     /// The kubelet client cannot be set up.
-    #[error("TLS towards kubelets: {0}")]
+    #[error("failed to configure the kubelet client's TLS: {0}")]
     Kubelets(#[source] trireme_service::Error),
     /// An error from the host or the service harness.
     #[error(transparent)]
@@ -113,7 +113,7 @@ pub(crate) enum ValueError {
     #[error(transparent)]
     Protobuf(#[from] trireme_machinery::Error),
     /// Its kind does not match its key.
-    #[error("it is a {kind} of {api_version}")]
+    #[error("unexpected kind {kind} ({api_version})")]
     Kind {
         /// Its kind.
         kind: String,
@@ -124,19 +124,19 @@ pub(crate) enum ValueError {
     #[error("{0}")]
     Misfit(#[source] Box<Status>),
     /// It is encrypted, and no provider can decrypt it.
-    #[error("it is sealed with a key that is not configured")]
+    #[error("value is encrypted with a key that is not configured")]
     Sealed,
     /// It should be encrypted, but is not.
-    #[error("no matching prefix found: it is not sealed, and identity is not among the providers")]
+    #[error("no matching prefix found: value is not encrypted and the identity provider is not configured")]
     Plain,
     /// It is encrypted with a key that the KMS plugin has not provided.
-    #[error("failed to decrypt DEK: the KMS plugin has not told it")]
+    #[error("failed to decrypt DEK: the KMS plugin has not returned it")]
     Locked,
     /// A KMS plugin error prevents encryption or decryption.
     #[error("{0}")]
     Kms(String),
     /// It cannot be encrypted.
-    #[error("it can't be sealed")]
+    #[error("failed to encrypt value")]
     Unencryptable,
 }
 
@@ -147,7 +147,7 @@ impl Error {
     pub(crate) fn status(&self) -> Status {
         match self {
             Self::StoreTimeout(why) => {
-                tracing::debug!(%why, "the store did not answer in time");
+                tracing::debug!(%why, "store request timed out");
                 overdue()
             }
             Self::Compacted => Status::expired("The resourceVersion for the provided list is too old."),

@@ -11,19 +11,19 @@
 //!
 //! | module | purpose | background work |
 //! |---|---|---|
-//! | `error`, `document`, `required_kinds`, `lookup_cache`, `pod` | errors, configuration files, and small helpers | |
+//! | `error`, `document`, `required_kinds`, `lookup_cache`, `rate_limit`, `pod` | errors, configuration files, and small helpers | |
 //! | `config`, `advertise`, `handshake` | flags, the advertised address, and TLS settings | |
 //! | `contract` | shared types and traits: requests, users, stored objects | |
 //! | `input` | parsing of options and bodies | |
 //! | `storage` | the store's client: keys, encryption, transactions, fences, compaction | the compactor |
-//! | `cache` | the watch cache: snapshots, history, dispatch to watchers | the cache's writer and its feed |
+//! | `cache` | the watch cache: snapshots, history, dispatch to watchers | the writer, an actor, and its feed |
 //! | `outbound`, `webhooks` | requests to Services, kubelets, extension API servers and webhooks | |
 //! | `tokens` | service account tokens | |
 //! | `auth` | authentication and authorization | |
 //! | `flowcontrol` | API Priority and Fairness | its controller |
 //! | `conversion` | conversion between versions | |
 //! | `admission` | admission plugins | |
-//! | `pipeline` | the verbs: authenticate, authorize, decode, mutate, validate, admit, persist | none: a request is a future |
+//! | `pipeline` | the verbs: authenticate, authorize, decode, mutate, validate, admit, persist | threads for costly writes |
 //! | `describe`, `tables` | field descriptions and table output | |
 //! | `rest`, `grpc` | the two listeners, which only translate | one task per connection |
 //! | `openapi`, `aggregation`, `discovery` | API documents and extension API servers | |
@@ -65,6 +65,7 @@ mod openapi;
 mod outbound;
 mod pipeline;
 mod pod;
+mod rate_limit;
 mod required_kinds;
 mod rest;
 mod server;

@@ -1,139 +1,132 @@
 //! A bounded cache of lookup results.
 
-use std::borrow::Borrow;
-use std::collections::HashMap;
+use std::any::Any;
 use std::hash::Hash;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
+use moka::Expiry;
+use moka::policy::EvictionPolicy;
+use moka::sync::Cache;
 use sha2::{Digest as _, Sha256};
-use tokio::time::Instant;
 
 /// A fixed-size digest of a key whose length the client controls.
 pub(crate) type Digest = [u8; 32];
 
-/// Caches lookup results by key. When it is full, the least recently used half is evicted.
-pub(crate) struct LookupCache<T, K = String> {
-    most: usize,
-    /// An access counter, for finding the least recently used entries.
-    wanted: AtomicU64,
-    known: RwLock<HashMap<K, Known<T>>>,
+/// Caches lookup results by key. When it is full, the least recently used entry is evicted.
+pub(crate) struct LookupCache<T, K = Digest> {
+    entries: Cache<K, Entry>,
+    values: PhantomData<fn() -> T>,
 }
 
-struct Known<T> {
-    answer: T,
-    /// When the entry expires; `None` if only eviction removes it.
-    until: Option<Instant>,
-    used: AtomicU64,
+#[derive(Clone)]
+struct Entry {
+    /// Always a `T`. With the type erased, moka's large generic code is compiled once per type of key.
+    value: Arc<dyn Any + Send + Sync>,
+    /// `None` if only eviction removes the entry.
+    ttl: Option<Duration>,
 }
 
-// === impl Memory ===
+/// Expires each entry after its own TTL.
+struct EntryTtl;
 
-impl<T: Clone, K: Eq + Hash> LookupCache<T, K> {
-    /// Creates a cache for at most `most` entries.
+/// Longer TTLs are cut to this, so that adding one to an instant cannot overflow.
+const MAX_TTL: Duration = Duration::from_hours(365 * 24);
+
+// === impl LookupCache ===
+
+impl<T, K> LookupCache<T, K>
+where
+    T: Clone + Send + Sync + 'static,
+    K: Eq + Hash + Send + Sync + 'static,
+{
+    /// Creates a cache for at most `capacity` entries.
     #[must_use]
-    pub(crate) fn new(most: usize) -> Self {
-        Self { most, wanted: AtomicU64::new(0), known: RwLock::default() }
+    pub(crate) fn new(capacity: usize) -> Self {
+        let builder = Cache::builder().max_capacity(capacity as u64).eviction_policy(EvictionPolicy::lru());
+        Self { entries: builder.expire_after(EntryTtl).build(), values: PhantomData }
     }
 
     /// Returns the cached value for a key, unless it has expired.
-    pub(crate) fn get<Q>(&self, question: &Q) -> Option<T>
-    where
-        K: Borrow<Q>,
-        Q: Eq + Hash + ?Sized,
-    {
-        let known = self.known.read();
-        let known = known.get(question).filter(|known| known.counts())?;
-        known.used.store(self.next(), Ordering::Relaxed);
-        Some(known.answer.clone())
+    pub(crate) fn get(&self, key: &K) -> Option<T> {
+        self.entries.get(key)?.value.downcast_ref::<T>().cloned()
     }
 
-    /// Caches a value for `life`.
-    pub(crate) fn put(&self, question: K, answer: T, life: Duration) {
-        let until = Instant::now().checked_add(life).filter(|_| !life.is_zero());
-        if until.is_some() {
-            self.insert(question, answer, until);
+    /// Caches a value for `ttl`. A zero TTL caches nothing.
+    pub(crate) fn put(&self, key: K, value: T, ttl: Duration) {
+        if !ttl.is_zero() {
+            self.insert(key, value, Some(ttl.min(MAX_TTL)));
         }
     }
 
     /// Caches a value that never expires.
-    pub(crate) fn keep(&self, question: K, answer: T) {
-        self.insert(question, answer, None);
+    pub(crate) fn keep(&self, key: K, value: T) {
+        self.insert(key, value, None);
     }
 
-    fn insert(&self, question: K, answer: T, until: Option<Instant>) {
-        let mut known = self.known.write();
-        if known.len() >= self.most && !known.contains_key(&question) {
-            known.retain(|_, known| known.counts());
-            // Evict many entries at once: eviction scans all of them, and the next insert may follow immediately.
-            if known.len() >= self.most {
-                let mut uses: Vec<u64> = known.values().map(Known::last).collect();
-                uses.sort_unstable();
-                let idle = uses.get(uses.len().saturating_sub(1) / 2).copied();
-                known.retain(|_, known| idle.is_none_or(|idle| known.last() > idle));
-            }
+    /// Returns the cached value, or else keeps a new one. Concurrent callers get the same one.
+    pub(crate) fn get_or_keep(&self, key: K, create: impl FnOnce() -> T) -> T {
+        if let Some(cached) = self.get(&key) {
+            return cached;
         }
-        let used = AtomicU64::new(self.next());
-        known.insert(question, Known { answer, until, used });
+        let created = create();
+        let entry = self.entries.entry(key).or_insert(Entry { value: Arc::new(created.clone()), ttl: None });
+        self.entries.run_pending_tasks();
+        entry.value().value.downcast_ref::<T>().cloned().unwrap_or(created)
     }
 
-    fn next(&self) -> u64 {
-        self.wanted.fetch_add(1, Ordering::Relaxed)
+    fn insert(&self, key: K, value: T, ttl: Option<Duration>) {
+        self.entries.insert(key, Entry { value: Arc::new(value), ttl });
+        // moka would evict later. An insert follows a slow lookup, so an exact capacity costs little.
+        self.entries.run_pending_tasks();
     }
 
     /// The number of entries.
     #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
-        self.known.read().len()
+        self.entries.iter().count()
     }
 }
 
-// === impl Known ===
-
-impl<T> Known<T> {
-    fn counts(&self) -> bool {
-        self.until.is_none_or(|until| Instant::now() < until)
+impl<K> Expiry<K, Entry> for EntryTtl {
+    fn expire_after_create(&self, _: &K, entry: &Entry, _: Instant) -> Option<Duration> {
+        entry.ttl
     }
 
-    fn last(&self) -> u64 {
-        self.used.load(Ordering::Relaxed)
+    fn expire_after_update(&self, _: &K, entry: &Entry, _: Instant, _: Option<Duration>) -> Option<Duration> {
+        entry.ttl
     }
 }
 
 /// Returns the digest of a key.
-pub(crate) fn digest(question: &str) -> Digest {
-    Sha256::digest(question).into()
+pub(crate) fn digest(key: &str) -> Digest {
+    Sha256::digest(key).into()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn what_is_old_or_too_much_is_forgotten() {
-        let memory = LookupCache::new(2);
-        let second = Duration::from_secs(1);
-        memory.put("never".to_owned(), 0, Duration::ZERO);
-        assert_eq!(memory.get("never"), None);
-        memory.put("a".to_owned(), 1, 10 * second);
-        tokio::time::advance(second).await;
-        memory.put("b".to_owned(), 2, 10 * second);
-        tokio::time::advance(second).await;
-        assert_eq!(memory.get("a"), Some(1));
-        memory.put("c".to_owned(), 3, 10 * second);
-        assert_eq!((memory.get("a"), memory.get("b"), memory.get("c")), (Some(1), None, Some(3)));
-        tokio::time::advance(9 * second).await;
-        assert_eq!((memory.get("a"), memory.get("c")), (None, Some(3)));
+    #[test]
+    fn each_entry_expires_after_its_latest_ttl() {
+        let (short, long) = (Duration::from_millis(10), Duration::MAX);
+        let cache = LookupCache::<u8>::new(10);
+        let puts = [("never", Duration::ZERO), ("short", long), ("short", short), ("long", short), ("long", long)];
+        for (key, ttl) in puts {
+            cache.put(digest(key), 1, ttl);
+        }
+        std::thread::sleep(5 * short);
+        assert_eq!(["never", "short", "long"].map(|key| cache.get(&digest(key))), [None, None, Some(1)]);
     }
 
     #[test]
-    fn what_stays_right_goes_for_want_of_room() {
-        let memory: LookupCache<u8, [u8; 1]> = LookupCache::new(2);
-        for question in 0..3 {
-            memory.keep([question], question);
-        }
-        assert_eq!([0_u8, 1, 2].map(|question| memory.get(&[question])), [None, Some(1), Some(2)]);
-        assert_eq!(memory.count(), 2);
+    fn the_least_recently_used_entry_is_evicted() {
+        let cache = LookupCache::<u8>::new(2);
+        cache.keep(digest("a"), 1);
+        cache.keep(digest("b"), 2);
+        assert_eq!(cache.get_or_keep(digest("a"), || 9), 1);
+        assert_eq!(cache.get_or_keep(digest("c"), || 3), 3);
+        assert_eq!(["a", "b", "c"].map(|key| cache.get(&digest(key))), [Some(1), None, Some(3)]);
     }
 }

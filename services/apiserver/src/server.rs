@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::net::TcpSocket;
-use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use trireme_bus::Bus;
 use trireme_kinds::Registry;
@@ -14,7 +13,7 @@ use trireme_service::tasks::{OnPanic, Tasks};
 use trireme_service::tls;
 
 use crate::allocator::reservation_kind;
-use crate::cache::{Actor, CacheReader};
+use crate::cache::{BuiltinKinds, Cache, CacheReader, Feeds};
 use crate::config::Config;
 use crate::error::Error;
 use crate::flowcontrol::Controller;
@@ -31,8 +30,6 @@ use crate::storage::{Client, Encryption, compactor, follow};
 use crate::webhooks::Clients;
 use crate::{assembly, checks, grpc, rest};
 
-/// The maximum number of feed messages queued for the cache.
-const FEED: usize = 1024;
 /// The listen backlog.
 const BACKLOG: u32 = 4096;
 
@@ -71,13 +68,12 @@ async fn serve(
         tasks.supervise(format!("KMS plugin {}", kms.name()), move || kms.clone().keep());
     }
 
-    let (feed, fed) = mpsc::channel(FEED);
-    let (cache, mut actor) = Actor::new(kinds, reservation_kind(kinds), &root, sealing.clone(), fed);
-    actor.hide(&config.enabled.unserved(kinds).map_err(Error::Flag)?);
-    tasks.spawn_until_shutdown("cache", OnPanic::Shutdown, actor.run());
+    let disabled = config.enabled.unserved(kinds).map_err(Error::Flag)?;
+    let cached = BuiltinKinds { all: kinds, disabled, internal: reservation_kind(kinds).into_iter().collect() };
+    let (cache, feeds) = Cache::start(cached, root.clone(), sealing.clone());
     let (reads, asking) = ReadIndex::new(client.clone());
     tasks.spawn_until_shutdown("read index", OnPanic::Shutdown, asking);
-    follow_store(&config, tasks, &client, &root, &reads, feed).await?;
+    follow_store(&config, tasks, &client, &root, &reads, feeds).await?;
     let compact = (client.clone(), config.etcd_compaction_interval);
     tasks.supervise("compactor", move || compactor::run(compact.0.clone(), compact.1));
 
@@ -157,16 +153,23 @@ async fn follow_store(
     client: &Client,
     root: &str,
     reads: &ReadIndex,
-    feed: mpsc::Sender<follow::Feed>,
+    mut feeds: Feeds,
 ) -> anyhow::Result<()> {
-    let (client, root) = (client.clone(), root.to_owned());
-    if let Some(options) = config.bus.options("apiserver") {
-        let bus = Bus::nats(&options).await?;
-        let follower = Follower { client, bus, root, feed, expected: reads.newest() };
-        tasks.spawn_until_shutdown("feed", OnPanic::Shutdown, follower.run());
-    } else {
-        tasks.spawn_until_shutdown("feed", OnPanic::Shutdown, follow::run(client, root, feed));
-    }
+    let bus = match config.bus.options("apiserver") {
+        Some(options) => Some(Bus::nats(&options).await?),
+        None => None,
+    };
+    let (client, root, expected) = (client.clone(), root.to_owned(), reads.newest());
+    tasks.spawn_until_shutdown("feed", OnPanic::Shutdown, async move {
+        // A feed ends when the cache's writer panics, and its successor then requests another.
+        while let Some(feed) = feeds.recv().await {
+            let (client, root) = (client.clone(), root.clone());
+            match bus.clone() {
+                Some(bus) => Follower { client, bus, root, feed, expected: expected.clone() }.run().await,
+                None => follow::run(client, root, feed).await,
+            }
+        }
+    });
     Ok(())
 }
 

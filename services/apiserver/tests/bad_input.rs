@@ -274,12 +274,16 @@ async fn long_lists_are_judged_soon() {
 }
 
 #[tokio::test]
-async fn a_header_that_is_repeated_to_megabytes_is_not_looked_at() {
+async fn oversized_headers_get_431_and_far_larger_ones_close_the_connection() {
     let cluster = Cluster::start().await;
-    let request = http::Request::get("https://localhost/api");
-    let request = (0..2000).fold(request, |request, _| request.header("impersonate-group", "g".repeat(1000)));
-    let answer = cluster.http2().await.send_request(request.body(Default::default()).unwrap()).await.unwrap();
-    assert_eq!(answer.status(), 431);
+    let send = async |kilobytes: usize| {
+        let request = http::Request::get("https://localhost/api");
+        let request = (0..kilobytes).fold(request, |request, _| request.header("impersonate-group", "g".repeat(1000)));
+        cluster.http2().await.send_request(request.body(Default::default()).unwrap()).await
+    };
+    assert_eq!(send(500).await.unwrap().status(), 431);
+    assert!(send(2000).await.is_err());
+    assert_eq!(send(200).await.unwrap().status(), 431, "the server keeps serving");
 }
 
 /// Any user may send this request.

@@ -56,6 +56,30 @@ async fn both_doors_show_the_same_objects() {
 }
 
 #[tokio::test]
+async fn only_large_writes_leave_the_io_threads() {
+    let cluster = Cluster::start().await;
+    let path = cluster.namespace("a").await;
+    let offloaded = async || {
+        let metrics = String::from_utf8(cluster.bytes("/metrics", &[]).await.to_vec()).unwrap();
+        metrics.lines().find_map(|line| line.strip_prefix("apiserver_offloaded_writes_total ")?.parse::<u32>().ok())
+    };
+    let object = |name: &str, size: usize| json!({"metadata": {"name": name}, "data": {"k": "x".repeat(size)}});
+    assert_eq!(cluster.post(&path, &object("small", 100)).await.json()["kind"], "ConfigMap");
+    assert_eq!(offloaded().await, None);
+
+    // This is also more than a gRPC caller may send without credentials.
+    let body = object("large", 500_000).to_string().into();
+    let created = cluster.door("user-root").await.r#do(Request { body, ..maps("create", "") }).await.unwrap();
+    assert_eq!(created.into_inner().code, 201);
+    // The size of a patch's target is taken from the cache, which a watch shows to have it.
+    cluster.watch(&format!("{path}?watch=1&fieldSelector=metadata.name%3Dlarge")).await.next().await.unwrap();
+    let patched = cluster.merge(&format!("{path}/large"), &json!({"data": {"l": "1"}})).await;
+    assert_eq!(patched.json()["data"]["l"], "1");
+    assert_eq!(cluster.post(&path, &object("large", 500_000)).await.reason(), "AlreadyExists");
+    assert_eq!(offloaded().await, Some(3));
+}
+
+#[tokio::test]
 async fn who_owns_what_is_not_told_here_and_not_lost() {
     let cluster = Cluster::start().await;
     let path = cluster.namespace("a").await;

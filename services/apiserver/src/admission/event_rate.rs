@@ -2,19 +2,19 @@
 //!
 //! As upstream, each API server has its own counters.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 
 use async_trait::async_trait;
-use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
-use tokio::time::Instant;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 use trireme_machinery::status::{Reason, Status};
 
 use super::{Attributes, Operation, Plugin, configuration};
+use crate::lookup_cache::{LookupCache, digest};
 use crate::pod::text;
+use crate::rate_limit::TokenBucket;
 
 const VERSION: &str = "eventratelimit.admission.k8s.io/v1alpha1";
 /// The default number of keys that a limit tracks.
@@ -46,15 +46,8 @@ struct Rules {
 struct Limit {
     of: String,
     per_second: f64,
-    burst: f64,
-    keys: usize,
-    buckets: Mutex<HashMap<String, Bucket>>,
-}
-
-/// A token bucket.
-struct Bucket {
-    left: f64,
-    seen: Instant,
+    burst: u32,
+    buckets: LookupCache<Arc<TokenBucket>>,
 }
 
 // === impl Limit ===
@@ -65,9 +58,8 @@ impl Limit {
         Self {
             of: rule.r#type,
             per_second: f64::from(rule.qps),
-            burst: f64::from(rule.burst),
-            keys,
-            buckets: Mutex::default(),
+            burst: rule.burst.unsigned_abs(),
+            buckets: LookupCache::new(keys),
         }
     }
 
@@ -88,24 +80,8 @@ impl Limit {
     }
 
     fn take(&self, key: &str) -> bool {
-        let now = Instant::now();
-        let mut buckets = self.buckets.lock();
-        // Evict the least recently used key.
-        if !buckets.contains_key(key)
-            && buckets.len() >= self.keys
-            && let Some(oldest) = buckets.iter().min_by_key(|(_, bucket)| bucket.seen).map(|(key, _)| key.clone())
-        {
-            buckets.remove(&oldest);
-        }
-        let bucket = buckets.entry(key.to_owned()).or_insert(Bucket { left: self.burst, seen: now });
-        let earned = (now - bucket.seen).as_secs_f64() * self.per_second;
-        bucket.left = (bucket.left + earned).min(self.burst);
-        bucket.seen = now;
-        let free = bucket.left >= 1.0;
-        if free {
-            bucket.left -= 1.0;
-        }
-        free
+        let new = || Arc::new(TokenBucket::new(self.per_second, self.burst));
+        self.buckets.get_or_keep(digest(key), new).try_take()
     }
 }
 
@@ -214,7 +190,6 @@ mod tests {
         let plugin = plugin(limits).unwrap();
         for about in ["p", "q", "r"] {
             write(&plugin, "a", about).await.unwrap();
-            tokio::time::advance(Duration::from_micros(1)).await;
         }
         write(&plugin, "a", "p").await.unwrap();
         let refused = write(&plugin, "a", "p").await.unwrap_err();

@@ -38,7 +38,7 @@ struct ChainVerifier {
     roots: Vec<(CertificateDer<'static>, i64)>,
     verifier: Arc<dyn ClientCertVerifier>,
     /// Verified chains by digest. The cache belongs to these CAs, so entries are invalidated only by expiry.
-    proven: LookupCache<Proven, [u8; 32]>,
+    proven: LookupCache<Proven>,
 }
 
 /// The cached result of verifying a chain.

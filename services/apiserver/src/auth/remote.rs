@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 
 use crate::contract::Authenticated;
-use crate::lookup_cache::LookupCache;
+use crate::lookup_cache::{Digest, LookupCache};
 
 /// The timeout for a remote authenticator.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,12 +41,12 @@ pub(crate) struct Remembered {
 }
 
 /// The pending results that callers are waiting for.
-type Open = Mutex<HashMap<String, Arc<OnceCell<Answer>>>>;
+type Open = Mutex<HashMap<Digest, Arc<OnceCell<Answer>>>>;
 
 /// A caller that is waiting for a result.
 struct Waiting<'a> {
     open: &'a Open,
-    key: String,
+    key: Digest,
     answer: Arc<OnceCell<Answer>>,
 }
 
@@ -66,7 +66,7 @@ impl Remembered {
             Some(known) => ("hit", Ok(known)),
             None => {
                 let waiting = Waiting::new(&self.open, key);
-                let answer = waiting.answer.get_or_init(|| self.ask(&waiting.key, token, audiences)).await;
+                let answer = waiting.answer.get_or_init(|| self.ask(key, token, audiences)).await;
                 ("miss", answer.clone())
             }
         };
@@ -76,14 +76,14 @@ impl Remembered {
         answer
     }
 
-    async fn ask(&self, key: &str, token: &str, audiences: &[String]) -> Answer {
+    async fn ask(&self, key: Digest, token: &str, audiences: &[String]) -> Answer {
         let answer = timeout(TIMEOUT, self.voucher.vouch(token, audiences)).await;
         let answer = answer.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
         let status = if answer.is_ok() { "ok" } else { "error" };
         metrics::counter!("authentication_token_cache_fetch_total", "status" => status).increment(1);
         if let Ok(known) = &answer {
             let (good, bad) = self.lives;
-            self.known.put(key.to_owned(), known.clone(), if known.is_some() { good } else { bad });
+            self.known.put(key, known.clone(), if known.is_some() { good } else { bad });
         }
         answer
     }
@@ -92,8 +92,8 @@ impl Remembered {
 // === impl Waiting ===
 
 impl<'a> Waiting<'a> {
-    fn new(open: &'a Open, key: String) -> Self {
-        let answer = open.lock().entry(key.clone()).or_default().clone();
+    fn new(open: &'a Open, key: Digest) -> Self {
+        let answer = open.lock().entry(key).or_default().clone();
         Self { open, key, answer }
     }
 }
@@ -112,13 +112,13 @@ impl Drop for Waiting<'_> {
 }
 
 /// The cache key: a digest of the token and its audiences, so that no token is stored.
-fn digest(token: &str, audiences: &[String]) -> String {
+fn digest(token: &str, audiences: &[String]) -> Digest {
     let mut digest = Sha256::new();
     for text in std::iter::once(token).chain(audiences.iter().map(String::as_str)) {
         digest.update(text.len().to_be_bytes());
         digest.update(text);
     }
-    hex::encode(digest.finalize())
+    digest.finalize().into()
 }
 
 #[cfg(test)]
@@ -147,22 +147,28 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn who_was_known_is_not_asked_for_until_it_is_old() {
-        let voucher = Arc::new(Counting::default());
-        let remembered = Remembered::new(voucher.clone(), Duration::from_secs(10), Duration::from_secs(5));
-        let asked = async |token: &str, audience: &str| {
-            let before = voucher.0.load(Ordering::SeqCst);
-            let _ = remembered.authenticate(token, &[audience.to_owned()]).await;
-            voucher.0.load(Ordering::SeqCst) - before
-        };
-        assert_eq!((asked("good", "a").await, asked("good", "a").await, asked("good", "b").await), (1, 0, 1));
-        assert_eq!((asked("bad", "a").await, asked("bad", "a").await), (1, 0));
-        assert_eq!((asked("x", "a").await, asked("x", "a").await), (1, 1), "errors are not remembered");
-        tokio::time::advance(Duration::from_secs(6)).await;
-        assert_eq!((asked("good", "a").await, asked("bad", "a").await), (0, 1));
-        tokio::time::advance(Duration::from_secs(6)).await;
-        assert_eq!(asked("good", "a").await, 1);
+    /// Authenticates a token, and returns how many remote calls that took.
+    async fn calls(cache: &Remembered, remote: &Counting, token: &str, audience: &str) -> usize {
+        let before = remote.0.load(Ordering::SeqCst);
+        let _ = cache.authenticate(token, &[audience.to_owned()]).await;
+        remote.0.load(Ordering::SeqCst) - before
+    }
+
+    #[tokio::test]
+    async fn accepted_and_unknown_tokens_have_their_own_ttls() {
+        let (short, long) = (Duration::from_millis(10), Duration::from_secs(3600));
+        for (good, bad, cached, expired) in [(long, short, "good", "bad"), (short, long, "bad", "good")] {
+            let remote = Arc::new(Counting::default());
+            let cache = Remembered::new(remote.clone(), good, bad);
+            for token in [cached, expired, "error"] {
+                assert_eq!(calls(&cache, &remote, token, "a").await, 1, "{token}");
+            }
+            assert_eq!(calls(&cache, &remote, "error", "a").await, 1, "errors are not cached");
+            tokio::time::sleep(5 * short).await;
+            assert_eq!(calls(&cache, &remote, cached, "a").await, 0, "{cached}");
+            assert_eq!(calls(&cache, &remote, cached, "b").await, 1, "another audience");
+            assert_eq!(calls(&cache, &remote, expired, "a").await, 1, "{expired}");
+        }
     }
 
     #[tokio::test]

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use serde_json::Value;
+use trireme_kinds::Registry;
 use trireme_kinds::custom::{self, Defined};
-use trireme_kinds::{Kind, Registry};
 use trireme_machinery::meta;
 use trireme_proto::mvccpb::KeyValue;
 
@@ -69,34 +69,14 @@ impl State {
 // === impl Definitions ===
 
 impl Definitions {
-    pub(super) fn new(builtin: &Registry, slots: Slots) -> Self {
-        let builtin = Arc::new(builtin.clone());
-        Self {
-            kinds: Arc::new(ArcSwap::new(builtin.clone())),
-            slots: Arc::new(ArcSwap::from_pointee(slots.clone())),
-            next: slots,
-            builtin,
-            defined: HashMap::new(),
-            strays: BTreeMap::new(),
-        }
-    }
-
-    /// Stops serving these built-in kinds. Their objects are retained.
-    pub(super) fn hide(&mut self, kinds: &[Arc<Kind>]) {
-        let mut served = Registry::clone(&self.builtin);
-        for kind in kinds {
-            served.remove(&kind.group, &kind.version, &kind.plural);
-        }
-        self.builtin = Arc::new(served);
-        self.kinds.store(self.builtin.clone());
-    }
-
-    pub(super) fn slots(&self) -> Arc<ArcSwap<Slots>> {
-        self.slots.clone()
-    }
-
-    pub(super) fn kinds(&self) -> Arc<ArcSwap<Registry>> {
-        self.kinds.clone()
+    /// Starts without CRDs. [`Self::publish`] replaces `slots` and `kinds`.
+    pub(super) fn new(
+        builtin: Arc<Registry>,
+        builtin_slots: Slots,
+        slots: Arc<ArcSwap<Slots>>,
+        kinds: Arc<ArcSwap<Registry>>,
+    ) -> Self {
+        Self { builtin, defined: HashMap::new(), next: builtin_slots, slots, kinds, strays: BTreeMap::new() }
     }
 
     /// Applies the current set of CRDs. Returns `None` if the served kinds are unchanged.

@@ -1,6 +1,6 @@
 //! The watch cache: every object in the store, encoded once, and the recent events.
 //!
-//! One [`actor`] consumes the store's feed in revision order. For each resource it maintains an ordered map of the latest
+//! One actor, the [`writer`], consumes the store's feed in revision order. For each resource it maintains an ordered map of the latest
 //! versions and an event history, and it dispatches events to watchers. After each step it publishes immutable snapshots
 //! and then the revision, so a reader that has seen revision R finds everything up to R. It also tracks the served kinds
 //! ([`definitions`]).
@@ -9,45 +9,54 @@
 //! - a watcher receives every event once, in revision order; one that cannot keep up is disconnected;
 //! - a revision's events are dispatched together, once all have arrived;
 //! - an undecodable object is not served in an older version: reads that include it fail, and watchers must list again;
-//! - when a revision is published, its events are in every watcher's channel.
+//! - when a revision is published, its events are in every watcher's channel;
+//! - after the writer panics, watchers relist, and the cache is not synced until it has been refilled from the store.
 
-mod actor;
 mod definitions;
 mod ordered;
 mod pending_writes;
+pub(crate) mod queue;
 mod reader;
 mod resource;
 mod selection;
 mod slices;
+mod state;
 #[cfg(test)]
 pub(crate) mod testing;
 mod watchers;
+mod writer;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 use trireme_kinds::Registry;
+use trireme_service::actor::{ActorError, Address};
 
-pub(crate) use actor::Actor;
 pub(crate) use ordered::Ordered;
 pub(crate) use reader::CacheReader;
 pub(crate) use selection::{Change, Selection, Shards};
+pub(crate) use state::BuiltinKinds;
+pub(crate) use writer::Feeds;
 
 use self::pending_writes::{LARGEST, Written};
 use self::slices::Slices;
+use self::state::Shared;
+use self::writer::{NotSubscribed, Subscribe, Writer};
 use crate::contract::Stored;
 use crate::error::Error;
+use crate::storage::Encryption;
 use crate::storage::codec::{self, Codec};
 
 /// The field by which kubelets select their Pods.
 const NODE: &str = "spec.nodeName";
-/// The capacity of a watcher's event queue.
-const WATCHER_QUEUE: usize = 1024;
+/// How long a new watch waits for the cache to be refilled.
+const REFILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One change of one object.
 #[derive(Debug)]
@@ -119,7 +128,7 @@ pub(crate) struct Subscription {
     /// The events between the start revision and now.
     pub(crate) backlog: VecDeque<(Change, Arc<Event>)>,
     /// Future events. The channel closes if the watcher is too slow.
-    pub(crate) events: mpsc::Receiver<Dispatch>,
+    pub(crate) events: queue::Receiver,
 }
 
 /// The requested revision is older than the history.
@@ -138,20 +147,13 @@ pub(crate) struct Slot {
     snapshot: ArcSwap<Snapshot>,
 }
 
-pub(crate) struct Subscribe {
-    resource: String,
-    selection: Arc<Selection>,
-    begin: Begin,
-    reply: oneshot::Sender<Result<Subscription, TooOld>>,
-}
-
-/// A handle to the cache. It reads published snapshots and requests watches from the actor.
+/// A handle to the cache. It reads published snapshots and requests watches from the writer.
 #[derive(Clone)]
 pub(crate) struct Cache {
     slots: Arc<ArcSwap<Slots>>,
     kinds: Arc<ArcSwap<Registry>>,
     head: watch::Receiver<Head>,
-    commands: mpsc::Sender<Subscribe>,
+    writer: Address<Writer>,
     slices: Arc<Slices>,
     written: mpsc::Sender<Written>,
 }
@@ -206,6 +208,16 @@ impl Snapshot {
 // === impl Cache ===
 
 impl Cache {
+    /// Starts an empty cache of the keys under `root`. The caller fills it through the returned feeds.
+    pub(crate) fn start(kinds: BuiltinKinds<'_>, root: Arc<str>, encryption: Encryption) -> (Self, Feeds) {
+        let (written, announcements) = pending_writes::channel();
+        let shared = Shared::new(kinds, root, encryption, announcements);
+        let (slots, kinds, slices) = (shared.slots.clone(), shared.kinds.clone(), shared.slices.clone());
+        let head = shared.head.subscribe();
+        let (writer, feeds) = Writer::spawn(shared);
+        (Self { slots, kinds, head, writer, slices, written }, feeds)
+    }
+
     /// The kinds currently served: built-in kinds and those defined by CRDs.
     pub(crate) fn kinds(&self) -> Arc<Registry> {
         self.kinds.load_full()
@@ -271,17 +283,27 @@ impl Cache {
         }
     }
 
-    /// Starts a watch.
+    /// Starts a watch. If the cache is being refilled, this waits until it is synced.
     pub(crate) async fn subscribe(
         &self,
         resource: &str,
         selection: Arc<Selection>,
         begin: Begin,
     ) -> Result<Result<Subscription, TooOld>, Error> {
-        let (reply, answer) = oneshot::channel();
-        let command = Subscribe { resource: resource.to_owned(), selection, begin, reply };
-        self.commands.send(command).await.map_err(|_| Error::Stopped("the watch cache"))?;
-        answer.await.map_err(|_| Error::Stopped("the watch cache"))
+        let stopped = || Error::Stopped("the watch cache");
+        let message = Subscribe { resource: resource.to_owned(), selection, begin };
+        loop {
+            match self.writer.send(message.clone()).await {
+                Ok(Ok(subscription)) => return Ok(Ok(subscription)),
+                Ok(Err(NotSubscribed::TooOld(too_old))) => return Ok(Err(too_old)),
+                Ok(Err(NotSubscribed::UnknownResource)) | Err(ActorError::Stopped) => return Err(stopped()),
+                Ok(Err(NotSubscribed::NotSynced)) | Err(_) => {
+                    if !self.reached(0, Instant::now() + REFILL_TIMEOUT).await {
+                        return Err(stopped());
+                    }
+                }
+            }
+        }
     }
 }
 
@@ -319,7 +341,7 @@ mod tests {
         };
         let mut resource = Resource::new(Arc::new(Slot { codec: codec.clone(), snapshot: ArcSwap::default() }));
         let found = |resource: &mut Resource, prefix: &str, fields: &str| -> Vec<String> {
-            resource.publish(&mut 0);
+            resource.publish();
             let selection =
                 Selection { fields: fields::Selector::parse(fields).unwrap(), ..Selection::all(key(prefix)) };
             let served = resource.slot.snapshot.load_full();

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use trireme_proto::mvccpb::KeyValue;
 use trireme_telemetry::Cause;
@@ -30,23 +31,32 @@ pub(super) struct Written {
     pub(super) object: Arc<Stored>,
 }
 
-/// The pending writes known to the cache's actor.
+/// The queue of announced writes. It bypasses the writer's mailbox so that an announcement wakes no thread. Only the
+/// current writer takes the lock, which lets the queue outlive a restart.
+pub(super) type Announcements = Arc<Mutex<mpsc::Receiver<Written>>>;
+
+/// The pending writes known to the cache's writer.
 pub(super) struct PendingWrites {
-    announced: mpsc::Receiver<Written>,
+    announced: Announcements,
     by_key: HashMap<Box<str>, Written>,
 }
 
-// === impl Foreseen ===
+pub(super) fn channel() -> (mpsc::Sender<Written>, Announcements) {
+    let (sender, announced) = mpsc::channel(QUEUE);
+    (sender, Arc::new(Mutex::new(announced)))
+}
+
+// === impl PendingWrites ===
 
 impl PendingWrites {
-    pub(super) fn new() -> (mpsc::Sender<Written>, Self) {
-        let (sender, announced) = mpsc::channel(QUEUE);
-        (sender, Self { announced, by_key: HashMap::new() })
+    pub(super) fn new(announced: Announcements) -> Self {
+        Self { announced, by_key: HashMap::new() }
     }
 
     /// Receives the queued announcements. A write is announced before it is sent, and therefore before its event.
     pub(super) fn listen(&mut self) {
-        while let Ok(written) = self.announced.try_recv() {
+        let mut announced = self.announced.lock();
+        while let Ok(written) = announced.try_recv() {
             if self.by_key.len() >= MOST {
                 self.by_key.clear();
             }
@@ -72,17 +82,11 @@ impl PendingWrites {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use serde_json::json;
-    use tokio::time::Instant;
-    use trireme_kinds::Registry;
     use trireme_proto::mvccpb::Event;
 
     use super::*;
-    use crate::cache::Actor;
-    use crate::cache::testing::codec;
-    use crate::storage::Encryption;
+    use crate::cache::testing::{codec, reached, synced};
     use crate::storage::follow::Feed;
 
     const KEY: &str = "/registry/configmaps/a/x";
@@ -95,26 +99,22 @@ mod tests {
     /// Returns the cached object after each event, given that it was announced as `value`. The values cannot be
     /// decoded, so an object is present only if it came from the announcement.
     async fn after(value: &Bytes, events: &[&Bytes]) -> Vec<Option<Arc<Stored>>> {
-        let (feed, fed) = mpsc::channel(1);
-        let (cache, actor) = Actor::new(Registry::builtin(), [], "/registry", Encryption::default(), fed);
-        let _actor = tokio::spawn(actor.run());
-        feed.send(Feed::Reset { items: Vec::new(), revision: 5, target: 5 }).await.unwrap();
+        let (cache, feed) = synced(5).await;
         let Written { value, object } = written(value);
         cache.foresee(value, object);
-        let end = Instant::now() + Duration::from_secs(60);
         let mut found = Vec::new();
         for (revision, value) in (6..).zip(events) {
             let value = Bytes::clone(value);
             let kv = KeyValue { key: KEY.into(), value, mod_revision: revision, ..KeyValue::default() };
             let events = vec![Event { kv: Some(kv), ..Event::default() }];
             feed.send(Feed::Revision { revision, events }).await.unwrap();
-            assert!(cache.reached(revision, end).await);
+            reached(&cache, revision).await;
             found.push(cache.get("configmaps", KEY));
         }
         found
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn an_own_event_is_not_read() {
         let (ours, other) = (Bytes::from_static(b"ours"), Bytes::from_static(b"not ours"));
         let found = after(&ours, &[&ours, &other, &ours]).await;
@@ -123,13 +123,14 @@ mod tests {
         assert_eq!(found.value()["data"], json!({"k": "v"}));
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn little_is_kept_of_what_may_come_to_nothing() {
         for (length, is_kept) in [(LARGEST, true), (LARGEST + 1, false)] {
             let value = Bytes::from(vec![b'x'; length]);
             assert_eq!(after(&value, &[&value]).await[0].is_some(), is_kept, "{length}");
         }
-        let (sender, mut pending_writes) = PendingWrites::new();
+        let (sender, announced) = channel();
+        let mut pending_writes = PendingWrites::new(announced);
         for at in 0..3 * MOST {
             let Written { value, object } = written(&Bytes::new());
             let object = Arc::new(Stored { key: format!("{KEY}{at}").into(), ..(*object).clone() });

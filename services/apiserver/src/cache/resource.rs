@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use tokio::sync::mpsc;
 use trireme_telemetry::Cause;
 
 use super::slices::Slices;
 use super::watchers::{Reach, Watcher, Watchers};
-use super::{Begin, Event, NODE, Ordered, Selection, Slot, Snapshot, Subscription, TooOld, Unreadable, WATCHER_QUEUE};
+use super::{Begin, Event, NODE, Ordered, Selection, Slot, Snapshot, Subscription, TooOld, Unreadable, queue};
 use crate::contract::Stored;
 use crate::storage::codec;
 
@@ -16,6 +16,9 @@ use crate::storage::codec;
 const HISTORY: usize = 4096;
 /// The maximum total size of the objects that the history retains.
 const HISTORY_BYTES: usize = 16 << 20;
+
+/// Numbers all snapshots, so that an edition is not reused after a CRD is recreated or the writer restarts.
+static EDITIONS: AtomicU64 = AtomicU64::new(1);
 
 /// One resource.
 pub(super) struct Resource {
@@ -178,7 +181,7 @@ impl Resource {
                 (None, head.max(asked))
             }
         };
-        let (sender, events) = mpsc::channel(WATCHER_QUEUE);
+        let (sender, events) = queue::channel();
         self.watchers.add(Watcher { selection, after, events: sender });
         Ok(Subscription { snapshot, revision: after, backlog, events })
     }
@@ -188,9 +191,14 @@ impl Resource {
         self.watchers.sweep();
     }
 
-    /// Ends all watches.
-    pub(super) fn unwatched(self) -> Self {
-        Self { watchers: Watchers::default(), ..self }
+    /// Ends all watches after their queued events.
+    pub(super) fn close_watchers(&mut self) {
+        self.watchers = Watchers::default();
+    }
+
+    /// Ends all watches with an error that makes their clients relist.
+    pub(super) fn expire_watchers(&mut self) {
+        self.watchers.expire();
     }
 
     /// Whether the store has no objects of this resource.
@@ -213,11 +221,10 @@ impl Resource {
         self.watchers.len()
     }
 
-    /// Publishes any changes as a snapshot, numbered from the shared `editions` counter.
-    pub(super) fn publish(&mut self, editions: &mut u64) {
+    /// Publishes any changes as a snapshot.
+    pub(super) fn publish(&mut self) {
         if std::mem::take(&mut self.changed) {
-            *editions += 1;
-            self.edition = *editions;
+            self.edition = EDITIONS.fetch_add(1, Ordering::Relaxed);
             self.slot.snapshot.store(Arc::new(self.snapshot()));
         }
     }
@@ -281,12 +288,12 @@ mod tests {
         resource.reset(Vec::new(), Unreadable::new(), 0);
         let mut subscription = watch(&mut resource, 0).unwrap();
         let mut cut = 0;
-        for revision in 1..=i64::try_from(WATCHER_QUEUE).unwrap() + 1 {
+        for revision in 1..=i64::try_from(queue::MAX_EVENTS).unwrap() + 1 {
             cut += resource.put(stored("/registry/configmaps/a/x", revision)).cut;
         }
         assert_eq!(cut, 1);
         assert_eq!(resource.watchers(), 0);
-        assert_eq!(revisions(&mut subscription).len(), WATCHER_QUEUE);
+        assert_eq!(revisions(&mut subscription).len(), queue::MAX_EVENTS);
         assert!(subscription.events.try_recv().is_err());
     }
 
@@ -297,7 +304,7 @@ mod tests {
         resource.reset(vec![Arc::new(stored(x, 5)), Arc::new(stored(y, 6))], Unreadable::new(), 10);
         let mut subscription = watch(&mut resource, 10).unwrap();
         resource.lose(x, "no key".to_owned(), 11);
-        resource.publish(&mut 0);
+        resource.publish();
         // No deletion is reported. The watch ends, and cannot resume from before the loss.
         assert!(matches!(subscription.events.try_recv(), Ok(Dispatch::Expired)));
         assert!(watch(&mut resource, 10).is_err());
@@ -309,11 +316,11 @@ mod tests {
         assert!(served.check(&of(Some(y))).is_ok());
         // A readable version or a deletion clears the error.
         resource.put(stored(x, 12));
-        resource.publish(&mut 0);
+        resource.publish();
         assert!(resource.slot.snapshot.load().check(&of(None)).is_ok());
         resource.lose(y, "no key".to_owned(), 13);
         resource.delete(y, 14, None);
-        resource.publish(&mut 0);
+        resource.publish();
         assert!(resource.slot.snapshot.load().check(&of(None)).is_ok());
     }
 
@@ -321,14 +328,14 @@ mod tests {
     #[test]
     fn what_is_opened_late_is_another_edition() {
         let x = "/registry/configmaps/a/x";
-        let (mut resource, mut editions) = (Resource::new(slot()), 0);
+        let mut resource = Resource::new(slot());
         resource.reset(Vec::new(), Unreadable::from([(x.into(), "no key".to_owned())]), 10);
-        resource.publish(&mut editions);
+        resource.publish();
         let sealed = resource.slot.snapshot.load_full();
-        resource.publish(&mut editions);
+        resource.publish();
         assert_eq!(resource.slot.snapshot.load().edition, sealed.edition, "nothing has changed");
         resource.find(stored(x, 5), 10);
-        resource.publish(&mut editions);
+        resource.publish();
         let opened = resource.slot.snapshot.load_full();
         assert!(sealed.items.get(x).is_none() && opened.items.get(x).is_some());
         assert_eq!(opened.revision, sealed.revision);

@@ -6,10 +6,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use super::{Dispatch, Event, NODE, Selection};
+use super::{Dispatch, Event, NODE, Selection, queue};
 use crate::contract::Stored;
 
 const NAME: &str = "metadata.name";
@@ -23,7 +22,7 @@ pub(super) struct Watcher {
     pub(super) selection: Arc<Selection>,
     /// Events up to and including this revision were in its snapshot or backlog.
     pub(super) after: i64,
-    pub(super) events: mpsc::Sender<Dispatch>,
+    pub(super) events: queue::Sender,
 }
 
 /// All watchers of a resource, each in exactly one index entry.
@@ -116,8 +115,8 @@ impl Watcher {
                 reach.told += 1;
                 true
             }
-            Err(TrySendError::Closed(_)) => false,
-            Err(TrySendError::Full(_)) => {
+            Err(TrySendError::Closed(())) => false,
+            Err(TrySendError::Full(())) => {
                 reach.cut += 1;
                 false
             }
@@ -171,13 +170,13 @@ mod tests {
         Selection { fields: Selector::parse(fields).unwrap(), ..Selection::all(prefix) }
     }
 
-    fn watch(watchers: &mut Watchers, selection: Selection) -> mpsc::Receiver<Dispatch> {
-        let (sender, events) = mpsc::channel(8);
+    fn watch(watchers: &mut Watchers, selection: Selection) -> queue::Receiver {
+        let (sender, events) = queue::channel();
         watchers.add(Watcher { selection: Arc::new(selection), after: 0, events: sender });
         events
     }
 
-    fn told(events: &mut mpsc::Receiver<Dispatch>) -> Option<Change> {
+    fn told(events: &mut queue::Receiver) -> Option<Change> {
         let told = events.try_recv().ok();
         assert!(events.try_recv().is_err(), "told twice");
         told.map(|told| match told {

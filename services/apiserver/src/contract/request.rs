@@ -13,7 +13,7 @@ use trireme_telemetry::TraceParent;
 use super::{Credentials, RequestInfo};
 
 /// A REST or gRPC request.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Request {
     /// The request's attributes.
     pub info: RequestInfo,

@@ -26,6 +26,7 @@ use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::status::Status;
+use trireme_service::Backoff;
 use trireme_service::health::{Flag, Health, Scope};
 use trireme_service::tasks::Tasks;
 
@@ -149,7 +150,7 @@ async fn keep_up(
     if cache.heads().wait_for(|head| head.synced).await.is_err() {
         return;
     }
-    let mut retry = FIRST_RETRY;
+    let mut backoff = Backoff::new(FIRST_RETRY, controller.rhythm());
     loop {
         let seen = controller.follows().map(|kind| (kind, cache.edition(&kind.storage)));
         let knew = leaves.is_cancelled();
@@ -160,7 +161,7 @@ async fn keep_up(
         match outcome {
             Ok(()) => {
                 done(controller.check());
-                retry = FIRST_RETRY;
+                backoff.reset();
                 let news = async {
                     tokio::select! {
                         () = changed(&cache, seen) => {}
@@ -171,8 +172,7 @@ async fn keep_up(
             }
             Err(status) => {
                 tracing::warn!(controller = controller.check(), error = %status, "bootstrap controller failed");
-                tokio::time::sleep(retry).await;
-                retry = (retry * 2).min(controller.rhythm());
+                tokio::time::sleep(backoff.wait()).await;
             }
         }
     }

@@ -54,6 +54,10 @@ impl Caller {
         }
     }
 
+    pub(super) fn into_credentials(self) -> Credentials {
+        self.credentials
+    }
+
     /// Builds the pipeline's request from a gRPC message.
     pub(super) fn request(&self, message: api::Request) -> Result<Request, Status> {
         // A REST path cannot express this. The store key would address a different object from the one that is

@@ -2,6 +2,7 @@
 //!
 //! It shares the pipeline with the REST endpoint. Objects travel as the cache's JSON, each with its revision and its cause.
 
+mod body_limit;
 mod convert;
 mod selections;
 mod server;

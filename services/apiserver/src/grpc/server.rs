@@ -15,18 +15,23 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
+use tower::util::MapRequestLayer;
 use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as api;
 use trireme_proto::resources::v1::resources_server::{Resources, ResourcesServer};
 use trireme_service::tls;
 
 use super::convert::{self, Caller};
-use super::watch;
+use super::{body_limit, watch};
 use crate::contract::Body;
 use crate::pipeline::{Answer, Engine, ListAnswer, PANICKED, Served};
 
 /// The maximum size of a client's message: a body and its options.
 const MAX_REQUEST: usize = 4 << 20;
+/// The maximum number of concurrent calls on a connection, as upstream's `--http2-max-streams-per-connection`.
+const MAX_STREAMS: u32 = 1000;
+/// The maximum size of a call's metadata.
+const MAX_METADATA: u32 = 128 << 10;
 /// A chunk of a list is sent when it grows past this.
 const CHUNK: usize = 512 << 10;
 /// The minimum age at which a connection is closed; the maximum is 1.5 times this. Reconnecting spreads clients over
@@ -66,13 +71,17 @@ impl Listener {
             let service = ResourcesServer::new(Service { engine: self.engine.clone(), shutdown: shutdown.clone() })
                 .max_decoding_message_size(MAX_REQUEST)
                 .max_encoding_message_size(usize::MAX);
+            let engine = self.engine.clone();
             tonic::transport::Server::builder()
+                .max_concurrent_streams(MAX_STREAMS)
+                .http2_max_header_list_size(MAX_METADATA)
                 .http2_keepalive_interval(Some(Duration::from_secs(10)))
                 .http2_keepalive_timeout(Some(Duration::from_secs(10)))
                 .max_connection_age(life)
                 .max_connection_age_grace(Duration::from_secs(60))
                 .initial_stream_window_size(1 << 20)
                 .initial_connection_window_size(4 << 20)
+                .layer(MapRequestLayer::new(move |call| body_limit::limit(&engine, call)))
                 .add_service(service)
                 .serve_with_incoming_shutdown(ReceiverStream::new(inbox), shutdown.clone().cancelled_owned())
         });

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
 use prost::Message as _;
 use tokio::sync::mpsc;
+use tokio::time::timeout_at;
 use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as api;
 use trireme_proto::resources::v1::watch_event::Type;
@@ -75,7 +76,7 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut asks: tonic::Streaming<a
 async fn guarded(work: impl Future<Output = ()>, id: u64, out: Out) {
     if AssertUnwindSafe(work).catch_unwind().await.is_err() {
         // The panic's own message is in the log.
-        tracing::error!(id, "a selection of a watch panicked");
+        tracing::error!(id, "watch panicked");
         refuse(&out, id, &Status::internal("This watch caused apiserver to panic. Look in the logs for details."))
             .await;
     }
@@ -143,7 +144,12 @@ async fn follow(
         let Some(item) = item else { return true };
         let last = matches!(item, WatchItem::Error(_));
         // Encode only once there is capacity. Until then all selections share the object.
-        let Ok(room) = out.reserve().await else { return false };
+        let room = match timeout_at(watcher.stall_deadline(), out.reserve()).await {
+            Ok(Ok(room)) => room,
+            Ok(Err(_)) => return false,
+            // The client is not reading, and the watch has timed out.
+            Err(_) => return true,
+        };
         room.send(Ok(event(&watcher, &item)));
         if last {
             return false;

@@ -1,6 +1,4 @@
 use super::*;
-use crate::cache::Actor;
-use crate::storage::Encryption;
 
 /// A recorded document.
 fn golden(name: &str) -> Value {
@@ -10,8 +8,7 @@ fn golden(name: &str) -> Value {
 }
 
 fn api() -> OpenApi {
-    let (_, fed) = tokio::sync::mpsc::channel(1);
-    let (cache, _) = Actor::new(Registry::builtin(), None, "/registry", Encryption::default(), fed);
+    let (cache, _) = crate::cache::testing::started();
     OpenApi::new(CacheReader { cache, root: "/registry".into() }, Arc::default()).unwrap()
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use tokio::sync::mpsc::error::TryRecvError;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
@@ -17,7 +17,7 @@ use super::engine::{Engine, Target};
 use super::limit::Permit;
 use super::read::Fresh;
 use super::versions;
-use crate::cache::{Begin, Cache, Change, Dispatch, Event, Head, Selection, Subscription};
+use crate::cache::{Begin, Cache, Change, Dispatch, Event, Head, Selection, Subscription, queue};
 use crate::contract::record::Ending;
 use crate::contract::{Context, Stored};
 use crate::conversion::{Converter, is_by_webhook};
@@ -29,6 +29,8 @@ const BOOKMARKS: Duration = Duration::from_secs(60);
 /// How long before its end a watch sends a last bookmark.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 
+/// How long after its timeout a watch may still be blocked on a client that does not read.
+const STALL_GRACE: Duration = Duration::from_secs(5);
 /// The maximum duration of a watch: one year.
 const LONGEST: Duration = Duration::from_hours(365 * 24);
 
@@ -51,7 +53,7 @@ pub(crate) struct Watcher {
     pub(crate) kind: Arc<Kind>,
     heads: watch::Receiver<Head>,
     ready: VecDeque<WatchItem>,
-    events: mpsc::Receiver<Dispatch>,
+    events: queue::Receiver,
     /// Everything up to this revision was delivered or is in `ready`.
     reached: i64,
     end: Instant,
@@ -134,7 +136,7 @@ impl Watcher {
             kind,
             heads: cache.heads(),
             ready: VecDeque::new(),
-            events: mpsc::channel(1).1,
+            events: queue::channel().1,
             reached: 0,
             end,
             bookmark: None,
@@ -175,6 +177,12 @@ impl Watcher {
         self.reached = subscription.revision;
         self.events = subscription.events;
         Ok(())
+    }
+
+    /// When a listener must drop this watcher. [`Self::next`] honours the timeout, but is not called while the client's
+    /// connection is full.
+    pub(crate) fn stall_deadline(&self) -> Instant {
+        self.end + STALL_GRACE
     }
 
     /// Ends the watch with this error.
@@ -339,45 +347,34 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::cache::{Actor, Selection};
-    use crate::storage::Encryption;
+    use crate::cache::testing::{TIMEOUT, synced};
     use crate::storage::follow::Feed;
 
-    /// A cache that has reached revision 5, with its feed.
-    async fn filled() -> (mpsc::Sender<Feed>, Cache) {
-        let (feed, fed) = mpsc::channel(1);
-        let (cache, actor) = Actor::new(Registry::builtin(), [], "/registry", Encryption::default(), fed);
-        tokio::spawn(actor.run());
-        feed.send(Feed::Reset { items: Vec::new(), revision: 5, target: 5 }).await.unwrap();
-        assert!(cache.reached(5, Instant::now() + Duration::from_secs(60)).await);
-        (feed, cache)
-    }
-
     /// A watcher of ConfigMaps, for a minute.
-    fn watcher(cache: Cache, events: mpsc::Receiver<Dispatch>, reached: i64) -> Watcher {
+    fn watcher(cache: &Cache, events: queue::Receiver, reached: i64) -> Watcher {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
-        Watcher { events, reached, ..Watcher::new(kind, &cache, Instant::now() + Duration::from_secs(60)) }
+        Watcher { events, reached, ..Watcher::new(kind, cache, Instant::now() + TIMEOUT) }
     }
 
     /// A client that resumed after such a revision would never see the events it missed.
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn who_was_cut_off_is_told_no_revision() {
-        let (_feed, cache) = filled().await;
-        let (sender, events) = mpsc::channel(1);
+        let (cache, _feed) = synced(5).await;
+        let (sender, events) = queue::channel();
         drop(sender);
-        let mut watcher = watcher(cache, events, 3);
+        let mut watcher = watcher(&cache, events, 3);
         watcher.bookmark = Some(Instant::now());
         watcher.ask(4);
         let told = watcher.next().await;
         assert!(told.is_none(), "{told:?}");
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn each_question_gets_its_answer() {
-        let (feed, cache) = filled().await;
+    #[tokio::test]
+    async fn each_progress_request_gets_a_response() {
+        let (cache, feed) = synced(5).await;
         let selection = Arc::new(Selection::all("/registry/configmaps/"));
         let subscribed = cache.subscribe("configmaps", selection, Begin::Now).await.unwrap().unwrap();
-        let mut watcher = watcher(cache, subscribed.events, subscribed.revision);
+        let mut watcher = watcher(&cache, subscribed.events, subscribed.revision);
         for revision in [7, 7, 8] {
             watcher.ask(revision);
         }
@@ -385,7 +382,9 @@ mod tests {
             feed.send(Feed::Progress(revision)).await.unwrap();
         }
         let mut answers = Vec::new();
-        while let Some(WatchItem::Progress(revision)) = watcher.next().await {
+        while answers.len() < 3
+            && let Some(WatchItem::Progress(revision)) = watcher.next().await
+        {
             answers.push(revision);
         }
         // All three arrive before the watch ends.
@@ -393,12 +392,13 @@ mod tests {
         assert!(answers.is_sorted() && answers[0] >= 7 && answers[2] >= 8, "{answers:?}");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn a_watch_ends_in_time_though_there_is_more_to_tell() {
-        let (_feed, cache) = filled().await;
-        let (sender, events) = mpsc::channel(1);
-        let mut watcher = watcher(cache, events, 5);
-        tokio::time::advance(Duration::from_secs(61)).await;
+        let (cache, _feed) = synced(5).await;
+        let (sender, events) = queue::channel();
+        let mut watcher = watcher(&cache, events, 5);
+        tokio::time::pause();
+        tokio::time::advance(TIMEOUT + Duration::from_secs(1)).await;
         assert!(sender.try_send(Dispatch::Expired).is_ok());
         assert!(watcher.next().await.is_none());
     }

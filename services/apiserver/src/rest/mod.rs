@@ -15,6 +15,7 @@ mod protobuf;
 mod request;
 mod respond;
 mod server;
+mod stall;
 mod stream;
 mod unread_body;
 mod websocket;

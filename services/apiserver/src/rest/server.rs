@@ -158,8 +158,8 @@ async fn serve(state: &State, http: HttpRequest, mut payload: Payload, mut reque
     if let Some(connect) = state.connect.as_ref().filter(|connect| connect.wants(&request)) {
         return match state.engine.admit(&request).await {
             Ok(admitted) => {
-                let answering = connect.connect(admitted.context.clone(), http, payload);
-                let response = answering.instrument(admitted.span.clone()).await;
+                let answering = connect.connect(admitted.call.context.clone(), http, payload);
+                let response = answering.instrument(admitted.call.span.clone()).await;
                 let ending = state.engine.passed(&admitted, &request, response.status().as_u16()).await;
                 Outcome::Answered(held(response, ending))
             }

@@ -1,6 +1,7 @@
 //! Watches over HTTP, as JSON lines or length-prefixed protobuf.
 
 use std::mem;
+use std::sync::Arc;
 
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use async_stream::stream;
@@ -12,7 +13,7 @@ use trireme_machinery::schema::zero;
 
 use super::accept::Format;
 use super::encode::{self, Style};
-use super::{event_cache, protobuf};
+use super::{event_cache, protobuf, stall};
 use crate::cache::Change;
 use crate::contract::Context;
 use crate::pipeline::{ObjectBody, WatchItem, Watcher};
@@ -25,12 +26,13 @@ pub(super) fn respond(
     mut response: HttpResponseBuilder,
     mut watcher: Watcher,
     style: Style,
-    context: Context,
+    context: Arc<Context>,
 ) -> HttpResponse {
     let content_type = match style.form.format {
         Format::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
         _ => Format::Json.media_type(),
     };
+    let deadline = watcher.stall_deadline();
     let events = stream! {
         // The request's context lives as long as its stream.
         let _context = context;
@@ -47,13 +49,14 @@ pub(super) fn respond(
             yield Ok::<Bytes, std::io::Error>(chunk);
         }
     };
-    response.content_type(content_type).streaming(events)
+    response.content_type(content_type).streaming(stall::drop_at(deadline, events))
 }
 
 /// Yields a watch's events one by one, for a transport that has its own framing.
-pub(super) fn messages(mut watcher: Watcher, style: Style, context: Context) -> impl Stream<Item = Bytes> {
+pub(super) fn messages(mut watcher: Watcher, style: Style, context: Arc<Context>) -> impl Stream<Item = Bytes> {
     let length = if style.form.format == Format::Protobuf { size_of::<u32>() } else { 0 };
-    stream! {
+    let deadline = watcher.stall_deadline();
+    let messages = stream! {
         let _context = context;
         let mut first = true;
         while let Some(item) = watcher.next().await {
@@ -62,7 +65,8 @@ pub(super) fn messages(mut watcher: Watcher, style: Style, context: Context) -> 
                 yield line.slice(length..);
             }
         }
-    }
+    };
+    stall::drop_at(deadline, messages)
 }
 
 /// Encodes one item. Watchers that requested the same form share the bytes.

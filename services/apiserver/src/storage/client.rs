@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper_util::client::legacy::connect::HttpConnector;
-use rand::Rng as _;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Response};
@@ -20,6 +19,7 @@ use trireme_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use trireme_proto::mvccpb::KeyValue;
 use trireme_proto::store::v1::store_client::StoreClient;
 use trireme_proto::store::v1::{ReadIndexRequest, ReadIndexResponse};
+use trireme_service::Backoff;
 use trireme_telemetry::Hop;
 use trireme_telemetry::grpc::{ClientTrace, ClientTraceService};
 
@@ -33,8 +33,8 @@ const CONNECT: Duration = Duration::from_secs(1);
 /// The keepalive interval and timeout. Detecting an unresponsive member takes no longer than replacing one that
 /// crashed.
 const SILENCE: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// The number of keys per page of a long read.
 const PAGE: i64 = 1000;
 
@@ -135,7 +135,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, tonic::Status>>,
     {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).with_jitter(1.0);
         let mut repeated = false;
         loop {
             let at = self.current.load(Ordering::Relaxed) % self.members.len();
@@ -154,12 +154,11 @@ impl Client {
             if turns {
                 self.turn(at);
             }
-            let jittered = pause.mul_f64(rand::rng().random_range(0.5..1.0));
-            if Instant::now() + jittered >= deadline {
+            let delay = backoff.wait();
+            if Instant::now() + delay >= deadline {
                 return Err(Error::StoreTimeout(why));
             }
-            sleep(jittered).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            sleep(delay).await;
         }
     }
 

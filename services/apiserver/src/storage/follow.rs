@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use trireme_proto::etcdserverpb::watch_request::RequestUnion;
 use trireme_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use trireme_proto::mvccpb::{Event, KeyValue};
+use trireme_service::Backoff;
 
 use super::{Client, compactor};
 use crate::error::Error;
@@ -19,8 +20,6 @@ use crate::error::Error;
 /// restarts.
 const LOOK_BACK: i64 = 4000;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// A message that feeds the cache.
 #[derive(Debug)]
@@ -62,7 +61,7 @@ impl Feed {
 
 /// Feeds the cache from the store's Watch alone, until the receiver is dropped.
 pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) {
-    let mut pause = Pause::default();
+    let mut backoff = backoff();
     let mut seen = None;
     loop {
         let result = match &mut seen {
@@ -77,7 +76,7 @@ pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) 
                 let before = *last;
                 let result = watch(&client, last, i64::MAX, Versions::New, &feed).await;
                 if *last > before {
-                    pause = Pause::default();
+                    backoff.reset();
                 }
                 result
             }
@@ -92,26 +91,15 @@ pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) 
             Err(error) => {
                 tracing::warn!(%error, "failed to watch the store; retrying");
                 client.give_up();
-                pause.wait().await;
+                sleep(backoff.wait()).await;
             }
         }
     }
 }
 
-/// A backoff between attempts.
-pub(super) struct Pause(Duration);
-
-impl Default for Pause {
-    fn default() -> Self {
-        Self(FIRST_PAUSE)
-    }
-}
-
-impl Pause {
-    pub(super) async fn wait(&mut self) {
-        sleep(self.0).await;
-        self.0 = (self.0 * 2).min(LONGEST_PAUSE);
-    }
+/// The backoff between attempts to read from the store.
+pub(super) fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(20), Duration::from_secs(1))
 }
 
 /// A list that was sent to the cache.

@@ -4,12 +4,12 @@
 //! missing, the feed falls back to the store's Watch.
 
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use trireme_bus::{Bus, Hint, Missing, Position, Sequence, Subscriber, Verdict};
 use trireme_proto::store::v1::ReadIndexResponse;
 
 use super::Client;
-use super::follow::{self, Feed, Pause, TIMEOUT, stopped};
+use super::follow::{self, Feed, TIMEOUT, stopped};
 use crate::error::Error;
 
 /// The follower's dependencies.
@@ -39,10 +39,10 @@ enum End {
 impl Follower {
     /// Feeds the cache until the receiver is dropped.
     pub(crate) async fn run(mut self) {
-        let mut pause = Pause::default();
+        let mut backoff = follow::backoff();
         loop {
             match self.follow().await {
-                Ok(End::Anew) => pause = Pause::default(),
+                Ok(End::Anew) => backoff.reset(),
                 Ok(End::Foreign) => return follow::run(self.client, self.root, self.feed).await,
                 Err(Error::Stopped(_)) => return,
                 Err(Error::Compacted) => {
@@ -51,7 +51,7 @@ impl Follower {
                 Err(error) => {
                     tracing::warn!(%error, "failed to watch the store; retrying");
                     self.client.give_up();
-                    pause.wait().await;
+                    sleep(backoff.wait()).await;
                 }
             }
         }
@@ -123,7 +123,7 @@ impl Follower {
     /// Reads the missing revisions up to `to` from the store.
     async fn catch_up(&self, sequence: &mut Sequence, to: i64) -> Result<(), Error> {
         let mut last = sequence.revision();
-        let mut pause = Pause::default();
+        let mut backoff = follow::backoff();
         while last < to {
             match follow::watch(&self.client, &mut last, to, follow::Versions::New, &self.feed).await {
                 Ok(()) => {}
@@ -131,7 +131,7 @@ impl Follower {
                 Err(error) => {
                     tracing::debug!(%error, "failed to read missed revisions from the store");
                     self.client.give_up();
-                    pause.wait().await;
+                    sleep(backoff.wait()).await;
                 }
             }
             sequence.advance(last);
@@ -143,7 +143,7 @@ impl Follower {
     async fn silence(&self, sequence: &mut Sequence, hints: &mut Subscriber) -> Result<Option<End>, Error> {
         tracing::debug!("no heartbeat on the bus; watching the store directly");
         let mut last = sequence.revision();
-        let mut pause = Pause::default();
+        let mut backoff = follow::backoff();
         loop {
             // A dropped watch has counted only the revisions it delivered.
             let broken = {
@@ -174,7 +174,7 @@ impl Follower {
                 Some(error) => {
                     tracing::debug!(%error, "the store watch failed");
                     self.client.give_up();
-                    pause.wait().await;
+                    sleep(backoff.wait()).await;
                 }
             }
         }

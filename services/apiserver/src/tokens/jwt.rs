@@ -1,12 +1,16 @@
-//! The compact form of a signed token: `header.claims.signature`.
+//! Signs and verifies JSON Web Tokens with `jsonwebtoken`.
+//!
+//! Callers validate the claims, and the header is read leniently here, because rejections must have upstream's messages.
+//! Those name, for example, an algorithm that `jsonwebtoken` cannot represent.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::DecodingKey;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::keys::{SigningKey, VerifyingKey};
+use super::ring_provider;
 
 #[derive(Deserialize)]
 struct Header {
@@ -20,17 +24,18 @@ struct Header {
 
 /// Signs claims.
 pub(crate) fn encode(claims: &impl Serialize, key: &SigningKey) -> Result<String, String> {
+    ring_provider::install();
     let public = key.verifying();
-    let header = json!({"alg": public.algorithm.name(), "kid": public.id}).to_string();
-    let claims = serde_json::to_string(claims).map_err(|e| e.to_string())?;
-    let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(claims));
-    let signature = key.sign(message.as_bytes())?;
-    Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature)))
+    let mut header = jsonwebtoken::Header::new(public.algorithm.into());
+    // Upstream's tokens have no type.
+    header.typ = None;
+    header.kid = Some(public.id.clone());
+    jsonwebtoken::encode(&header, claims, key.private()).map_err(|error| error.to_string())
 }
 
 /// Returns the claims without verifying them.
 pub(crate) fn peek<T: DeserializeOwned>(token: &str) -> Option<T> {
-    part(token.split('.').nth(1)?)
+    jsonwebtoken::dangerous::insecure_decode_claims(token).ok()
 }
 
 /// A parsed token whose signature has not been verified.
@@ -40,9 +45,9 @@ pub(crate) struct Signed<'t> {
     /// The key that signed it; empty if it names none.
     pub(crate) key_id: String,
     /// The signed part.
-    pub(crate) message: &'t str,
-    /// The signature.
-    pub(crate) signature: Vec<u8>,
+    message: &'t str,
+    /// The signature, in base64.
+    signature: &'t str,
     claims: &'t str,
 }
 
@@ -55,8 +60,13 @@ impl<'t> Signed<'t> {
         if header.crit.as_ref().is_some_and(|names| !names.is_empty()) {
             return Err("the token needs an extension that is not supported".into());
         }
-        let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token's signature can't be read")?;
+        URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token's signature can't be read")?;
         Ok(Self { algorithm: header.alg, key_id: header.kid, message, signature, claims })
+    }
+
+    /// Whether this key signed the token.
+    pub(crate) fn is_signed_by(&self, key: &DecodingKey) -> bool {
+        verify(&self.algorithm, self.message, self.signature, key)
     }
 
     /// Its claims.
@@ -71,10 +81,17 @@ pub(crate) fn decode<T: DeserializeOwned>(token: &str, keys: &[VerifyingKey]) ->
     let candidates = keys.iter().filter(|key| key.algorithm.name() == signed.algorithm);
     // A key id only saves work: without one every key is tried.
     let mut candidates = candidates.filter(|key| signed.key_id.is_empty() || key.id == signed.key_id);
-    if !candidates.any(|key| key.verifies(signed.message.as_bytes(), &signed.signature)) {
+    if !candidates.any(|key| signed.is_signed_by(&key.decoding())) {
         return Err("invalid signature, no keys found".into());
     }
     signed.claims()
+}
+
+/// Whether a signature, in base64, is the key's over `message`.
+pub(crate) fn verify(algorithm: &str, message: &str, signature: &str, key: &DecodingKey) -> bool {
+    ring_provider::install();
+    let Ok(algorithm) = algorithm.parse() else { return false };
+    jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
 }
 
 fn part<T: DeserializeOwned>(encoded: &str) -> Option<T> {
@@ -85,7 +102,7 @@ fn part<T: DeserializeOwned>(encoded: &str) -> Option<T> {
 mod tests {
     use super::*;
     use crate::tokens::keys::tests::pem_key;
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
     #[test]
     fn only_the_signer_is_believed() {
@@ -99,6 +116,20 @@ mod tests {
         assert!(decode::<Value>("nope", &[]).is_err());
     }
 
+    /// An ES256 and an RS256 token with the header of earlier releases and of Kubernetes, signed with `openssl dgst`.
+    #[test]
+    fn existing_tokens_verify_and_new_ones_have_the_same_header() {
+        let signed: [Value; 2] = serde_json::from_str(include_str!("signed.json")).unwrap();
+        for signed in signed {
+            let keys = VerifyingKey::all_from_pem(signed["publicKey"].as_str().unwrap().as_bytes()).unwrap();
+            assert_eq!(decode::<Value>(signed["token"].as_str().unwrap(), &keys), Ok(json!({"sub": "a"})));
+        }
+        let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
+        let token = encode(&json!({}), &key).unwrap();
+        let header = part::<Value>(token.split('.').next().unwrap());
+        assert_eq!(header, Some(json!({"alg": "ES256", "kid": key.verifying().id})));
+    }
+
     #[test]
     fn what_must_be_understood_is_not_passed_over() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
@@ -106,8 +137,10 @@ mod tests {
         let signed = |crit: Value| {
             let header = json!({"alg": key.verifying().algorithm.name(), "crit": crit}).to_string();
             let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode("{}"));
-            let signature = key.sign(message.as_bytes()).unwrap();
-            format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
+            ring_provider::install();
+            let signature =
+                jsonwebtoken::crypto::sign(message.as_bytes(), key.private(), jsonwebtoken::Algorithm::ES256);
+            format!("{message}.{}", signature.unwrap())
         };
         assert!(decode::<Value>(&signed(json!(["exp2"])), &keys).is_err());
         assert!(decode::<Value>(&signed(json!("exp2")), &keys).is_err());

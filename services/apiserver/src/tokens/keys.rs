@@ -4,16 +4,15 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::rand::SystemRandom;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _, RSA_PKCS1_2048_8192_SHA256,
-    RSA_PKCS1_SHA256, RsaKeyPair, UnparsedPublicKey,
-};
+use jsonwebtoken::{DecodingKey, EncodingKey};
+use ring::signature::KeyPair as _;
 use rustls_pki_types::pem::{PemObject as _, SectionKind};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
+
+use super::ring_provider::KeyPair;
 
 /// `SubjectPublicKeyInfo` of a P-256 key, up to the point.
 const P256_SPKI: &[u8] = &[
@@ -44,6 +43,15 @@ impl Algorithm {
     }
 }
 
+impl From<Algorithm> for jsonwebtoken::Algorithm {
+    fn from(algorithm: Algorithm) -> Self {
+        match algorithm {
+            Algorithm::Es256 => Self::ES256,
+            Algorithm::Rs256 => Self::RS256,
+        }
+    }
+}
+
 /// A key that verifies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VerifyingKey {
@@ -57,13 +65,8 @@ pub(crate) struct VerifyingKey {
 
 /// A key that signs.
 pub(crate) struct SigningKey {
-    pair: Pair,
+    private: EncodingKey,
     public: VerifyingKey,
-}
-
-enum Pair {
-    Ec(EcdsaKeyPair),
-    Rsa(RsaKeyPair),
 }
 
 impl fmt::Debug for SigningKey {
@@ -76,19 +79,11 @@ impl SigningKey {
     /// The first private key of a PEM file.
     pub(crate) fn from_pem(text: &[u8]) -> Result<Self, String> {
         for (kind, der) in sections(text)? {
-            if let Some(pair) = private(kind, &der) {
-                return pair.map(Self::new);
+            if let Some(key) = private(kind, &der) {
+                return key;
             }
         }
         Err("no private key in the file".into())
-    }
-
-    fn new(pair: Pair) -> Self {
-        let public = match &pair {
-            Pair::Ec(pair) => VerifyingKey::p256(pair.public_key().as_ref()),
-            Pair::Rsa(pair) => VerifyingKey::rsa(pair.public_key().as_ref()),
-        };
-        Self { pair, public }
     }
 
     /// The key that verifies what this one signs.
@@ -97,20 +92,9 @@ impl SigningKey {
         &self.public
     }
 
-    /// Signs a message.
-    pub(crate) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, String> {
-        let random = SystemRandom::new();
-        match &self.pair {
-            Pair::Ec(pair) => {
-                let signature = pair.sign(&random, message).map_err(|_| "signing failed")?;
-                Ok(signature.as_ref().to_vec())
-            }
-            Pair::Rsa(pair) => {
-                let mut signature = vec![0; pair.public().modulus_len()];
-                pair.sign(&RSA_PKCS1_SHA256, &random, message, &mut signature).map_err(|_| "signing failed")?;
-                Ok(signature)
-            }
-        }
+    /// The private key, for `jsonwebtoken`.
+    pub(super) fn private(&self) -> &EncodingKey {
+        &self.private
     }
 }
 
@@ -120,7 +104,7 @@ impl VerifyingKey {
         let mut keys = Vec::new();
         for (kind, der) in sections(text)? {
             match private(kind, &der) {
-                Some(pair) => keys.push(SigningKey::new(pair?).public),
+                Some(key) => keys.push(key?.public),
                 None => keys.extend(public(kind, &der)?),
             }
         }
@@ -138,18 +122,12 @@ impl VerifyingKey {
         Self { algorithm: Algorithm::Rs256, id: key_id(&spki), public: pkcs1.to_vec() }
     }
 
-    /// Whether `signature` is this key's over `message`.
-    #[must_use]
-    pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
+    /// The key, for `jsonwebtoken`.
+    pub(super) fn decoding(&self) -> DecodingKey {
         match self.algorithm {
-            Algorithm::Es256 => {
-                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &self.public).verify(message, signature)
-            }
-            Algorithm::Rs256 => {
-                UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &self.public).verify(message, signature)
-            }
+            Algorithm::Es256 => DecodingKey::from_ec_der(&self.public),
+            Algorithm::Rs256 => DecodingKey::from_rsa_der(&self.public),
         }
-        .is_ok()
     }
 
     /// The key as a JSON Web Key.
@@ -179,11 +157,14 @@ fn sections(text: &[u8]) -> Result<Vec<(SectionKind, Vec<u8>)>, String> {
 }
 
 /// The key pair of a section; `None` if the section holds no private key.
-fn private(kind: SectionKind, key: &[u8]) -> Option<Result<Pair, String>> {
-    let (key, random) = (trireme_pki::private_key(kind, key)?, SystemRandom::new());
-    let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key, &random).map(Pair::Ec);
-    let pair = pair.or_else(|_| RsaKeyPair::from_pkcs8(&key).map(Pair::Rsa));
-    Some(pair.map_err(|e| format!("private key: {e} (P-256 and RSA keys can be used)")))
+fn private(kind: SectionKind, key: &[u8]) -> Option<Result<SigningKey, String>> {
+    let pkcs8 = trireme_pki::private_key(kind, key)?;
+    let (private, public) = match KeyPair::from_pkcs8(&pkcs8) {
+        Ok(KeyPair::Es256(pair)) => (EncodingKey::from_ec_der(&pkcs8), VerifyingKey::p256(pair.public_key().as_ref())),
+        Ok(KeyPair::Rs256(pair)) => (EncodingKey::from_rsa_der(&pkcs8), VerifyingKey::rsa(pair.public_key().as_ref())),
+        Err(error) => return Some(Err(format!("private key: {error} (P-256 and RSA keys can be used)"))),
+    };
+    Some(Ok(SigningKey { private, public }))
 }
 
 fn public(kind: SectionKind, key: &[u8]) -> Result<Option<VerifyingKey>, String> {
@@ -226,7 +207,8 @@ fn der(tag: u8, content: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use ring::signature::EcdsaKeyPair;
+    use ring::rand::SystemRandom;
+    use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 
     /// A fresh P-256 key in PEM.
     pub(crate) fn pem_key() -> String {
@@ -236,14 +218,11 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn signs_and_verifies() {
+    fn a_private_key_yields_its_public_half() {
         let pem = pem_key();
         let signing = SigningKey::from_pem(pem.as_bytes()).unwrap();
         let verifying = VerifyingKey::all_from_pem(pem.as_bytes()).unwrap();
         assert_eq!(verifying, [signing.verifying().clone()]);
-        let signature = signing.sign(b"message").unwrap();
-        assert!(verifying[0].verifies(b"message", &signature));
-        assert!(!verifying[0].verifies(b"another", &signature));
         let jwk = verifying[0].jwk().unwrap();
         assert_eq!((jwk["kty"].as_str(), jwk["alg"].as_str()), (Some("EC"), Some("ES256")));
     }

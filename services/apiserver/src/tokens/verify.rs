@@ -33,7 +33,7 @@ pub(crate) struct ServiceAccountTokens {
     secrets: Arc<Kind>,
     nodes: Arc<Kind>,
     /// Claims by token digest. A signature stays valid; everything else is checked on each use.
-    signed: LookupCache<Arc<Claims>, [u8; 32]>,
+    signed: LookupCache<Arc<Claims>>,
 }
 
 impl ServiceAccountTokens {

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::Rng as _;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 use trireme_machinery::patch::merge;
+use trireme_service::Backoff;
 
 use super::client::Failure;
 use super::kubeconfig::{self, Cluster, Context, File, either};
@@ -20,7 +20,7 @@ const TRIES: usize = 5;
 /// The backoff factor and the jitter.
 const GROWTH: f64 = 1.5;
 const CHANCE: f64 = 0.2;
-/// The upper limit of the initial backoff.
+/// The maximum backoff.
 const LONGEST: Duration = Duration::from_secs(3600);
 
 /// A webhook server configured by a kubeconfig. Cheap to clone.
@@ -75,19 +75,17 @@ impl Remote {
 
     /// Posts a body, retrying until there is a response or the attempts are exhausted.
     pub(crate) async fn ask(&self, body: Bytes, deadline: Instant, patience: &RetryPolicy) -> Result<Bytes, String> {
-        let mut pause = patience.pause.min(LONGEST);
+        let mut backoff = Backoff::new(patience.pause, LONGEST).with_factor(GROWTH).with_jitter(CHANCE);
         for _ in 1..TRIES {
             let Failure { why, passes } = match self.once(&body, deadline, patience).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
-            let chance = rand::rng().random_range(0.0..CHANCE);
-            let next = Instant::now() + pause.mul_f64(1.0 + chance);
+            let next = Instant::now() + backoff.wait();
             if !(passes || patience.always) || next >= deadline {
                 return Err(why);
             }
             sleep_until(next).await;
-            pause = pause.mul_f64(GROWTH);
         }
         self.once(&body, deadline, patience).await.map_err(|failure| failure.why)
     }

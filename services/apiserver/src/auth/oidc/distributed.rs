@@ -3,20 +3,23 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use serde::Deserialize;
 use trireme_machinery::go::quote;
 
 use super::provider::{Provider, Terms, issuer_of};
 use super::rules::Claims;
 use super::web::Web;
+use crate::lookup_cache::{LookupCache, digest};
+
+/// The maximum number of claim sources whose keys are cached.
+const MAX_ISSUERS: usize = 1024;
 
 /// Resolves a distributed claim.
 pub(super) struct Distributed {
     claim: String,
     web: Web,
     /// The issuers of the claim sources.
-    issuers: Mutex<HashMap<String, Arc<Provider>>>,
+    issuers: LookupCache<Arc<Provider>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -28,7 +31,7 @@ struct Endpoint {
 
 impl Distributed {
     pub(super) fn new(claim: &str, web: Web) -> Self {
-        Self { claim: claim.to_owned(), web, issuers: Mutex::default() }
+        Self { claim: claim.to_owned(), web, issuers: LookupCache::new(MAX_ISSUERS) }
     }
 
     /// Adds the claim if the token delegates it to another source.
@@ -78,8 +81,7 @@ impl Distributed {
     }
 
     fn provider(&self, issuer: &str) -> Arc<Provider> {
-        let mut issuers = self.issuers.lock();
         let new = || Arc::new(Provider::new(issuer, "", self.web.clone(), None));
-        issuers.entry(issuer.to_owned()).or_insert_with(new).clone()
+        self.issuers.get_or_keep(digest(issuer), new)
     }
 }

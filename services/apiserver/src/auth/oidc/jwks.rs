@@ -1,14 +1,10 @@
-//! An issuer's JSON Web Key Set, and signature verification.
+//! An issuer's JSON Web Key Set.
 //!
 //! ES512 is unsupported, because `ring` has no P-521.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384,
-    RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512,
-    RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
-};
+use jsonwebtoken::DecodingKey;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -18,19 +14,10 @@ use crate::tokens::jwt::Signed;
 pub(crate) const ALGORITHMS: [&str; 8] = ["ES256", "ES384", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512"];
 
 /// A public verification key.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct Key {
     id: String,
-    public: Public,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Public {
-    /// Modulus and exponent.
-    Rsa(Vec<u8>, Vec<u8>),
-    /// A curve point.
-    P256(Vec<u8>),
-    P384(Vec<u8>),
+    public: DecodingKey,
 }
 
 #[derive(Default, Deserialize)]
@@ -69,9 +56,9 @@ impl Key {
             (x.len() == length && y.len() == length).then(|| [&[4u8], x.as_slice(), y.as_slice()].concat())
         };
         let public = match (written.kty.as_str(), written.crv.as_str()) {
-            ("RSA", _) => Public::Rsa(number(&written.n)?, number(&written.e)?),
-            ("EC", "P-256") => Public::P256(point(32)?),
-            ("EC", "P-384") => Public::P384(point(48)?),
+            ("RSA", _) => DecodingKey::from_rsa_raw_components(&number(&written.n)?, &number(&written.e)?),
+            ("EC", "P-256") => DecodingKey::from_ec_der(&point(32)?),
+            ("EC", "P-384") => DecodingKey::from_ec_der(&point(48)?),
             _ => return None,
         };
         Some(Self { id: written.kid, public })
@@ -79,36 +66,8 @@ impl Key {
 
     /// Whether this key signed the token. A token without a key ID is tried against every key.
     pub(super) fn signed(&self, token: &Signed<'_>) -> bool {
-        (token.key_id.is_empty() || token.key_id == self.id)
-            && self.verifies(&token.algorithm, token.message.as_bytes(), &token.signature)
+        (token.key_id.is_empty() || token.key_id == self.id) && token.is_signed_by(&self.public)
     }
-
-    fn verifies(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
-        match (&self.public, algorithm) {
-            (Public::Rsa(n, e), _) => rsa(algorithm).is_some_and(|parameters| {
-                RsaPublicKeyComponents { n, e }.verify(parameters, message, signature).is_ok()
-            }),
-            (Public::P256(point), "ES256") => {
-                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message, signature).is_ok()
-            }
-            (Public::P384(point), "ES384") => {
-                UnparsedPublicKey::new(&ECDSA_P384_SHA384_FIXED, point).verify(message, signature).is_ok()
-            }
-            _ => false,
-        }
-    }
-}
-
-fn rsa(algorithm: &str) -> Option<&'static RsaParameters> {
-    Some(match algorithm {
-        "RS256" => &RSA_PKCS1_2048_8192_SHA256,
-        "RS384" => &RSA_PKCS1_2048_8192_SHA384,
-        "RS512" => &RSA_PKCS1_2048_8192_SHA512,
-        "PS256" => &RSA_PSS_2048_8192_SHA256,
-        "PS384" => &RSA_PSS_2048_8192_SHA384,
-        "PS512" => &RSA_PSS_2048_8192_SHA512,
-        _ => return None,
-    })
 }
 
 #[cfg(test)]
@@ -118,6 +77,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::tokens::jwt::verify;
 
     /// Signatures over `header.claims`, generated with `openssl dgst`.
     const RSA: &str = include_str!("rsa.json");
@@ -128,12 +88,12 @@ mod tests {
         let keys = read(json!({"keys": [made["key"], {"kty": "oct", "k": "AA"}]}).to_string().as_bytes()).unwrap();
         assert_eq!(keys.len(), 1);
         for (algorithm, signature) in made["signatures"].as_object().unwrap() {
-            let signature = URL_SAFE_NO_PAD.decode(signature.as_str().unwrap()).unwrap();
-            for other in ALGORITHMS {
-                let verified = keys[0].verifies(other, b"header.claims", &signature);
+            let signature = signature.as_str().unwrap();
+            for other in ALGORITHMS.into_iter().chain(["HS256", "none"]) {
+                let verified = verify(other, "header.claims", signature, &keys[0].public);
                 assert_eq!(verified, other == algorithm, "{algorithm} as {other}");
             }
-            assert!(!keys[0].verifies(algorithm, b"header.others", &signature));
+            assert!(!verify(algorithm, "header.others", signature, &keys[0].public));
         }
     }
 
@@ -146,9 +106,9 @@ mod tests {
         let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));
         let set = json!({"keys": [{"kty": "EC", "crv": "P-384", "kid": "k", "x": x, "y": y}]});
         let keys = read(set.to_string().as_bytes()).unwrap();
-        let signature = pair.sign(&random, b"message").unwrap();
-        assert!(keys[0].verifies("ES384", b"message", signature.as_ref()));
-        assert!(!keys[0].verifies("ES384", b"another", signature.as_ref()));
-        assert!(!keys[0].verifies("ES256", b"message", signature.as_ref()));
+        let signature = URL_SAFE_NO_PAD.encode(pair.sign(&random, b"message").unwrap());
+        assert!(verify("ES384", "message", &signature, &keys[0].public));
+        assert!(!verify("ES384", "another", &signature, &keys[0].public));
+        assert!(!verify("ES256", "message", &signature, &keys[0].public));
     }
 }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use trireme_kinds::{CLEANUP, Kind, custom};
 use trireme_machinery::status::Status;
 use trireme_machinery::{conditions, meta, time};
+use trireme_service::Backoff;
 
 use super::CHECK;
 use crate::contract::{Context, Objects, Stored};
@@ -39,14 +40,13 @@ impl Finalizer {
 
     /// Runs until dropped, which happens when the CRD no longer needs finalizing.
     pub(super) async fn run(self) {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
             let pass = async { self.report(&self.advance().await?).await };
             if let Err(error) = unless_gone(pass.await) {
                 tracing::warn!(definition = self.name, %error, "failed to finalize a CustomResourceDefinition");
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(backoff.wait()).await;
         }
     }
 

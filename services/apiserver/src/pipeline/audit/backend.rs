@@ -8,8 +8,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::queue::{Bucket, Queue};
+use super::queue::Queue;
 use crate::config::{BackendOptions, Mode};
+use crate::rate_limit::TokenBucket;
 
 /// The maximum number of events written at once, and the queue capacity when requests block on their events.
 const AT_ONCE: usize = 4096;
@@ -59,7 +60,7 @@ impl Backend {
         };
         let (items, inbox) = mpsc::channel(buffer.clamp(1, Semaphore::MAX_PERMITS));
         let throttle = manner.throttle.filter(|_| manner.mode == Mode::Batch);
-        let throttle = throttle.map(|(rate, burst)| Bucket::new(rate, burst));
+        let throttle = throttle.map(|(rate, burst)| TokenBucket::new(rate, burst));
         let outlet = Self { place, mode: manner.mode, longest: manner.longest, items };
         (outlet, Queue { items: inbox, most, wait, throttle, end })
     }

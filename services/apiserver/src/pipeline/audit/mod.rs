@@ -26,7 +26,7 @@ pub(crate) use policy::Policy;
 use self::log::Log;
 use super::Answer;
 use super::limit::is_long;
-use super::serve::PANICKED;
+use super::stages::PANICKED;
 use crate::config::AuditArgs;
 use crate::contract::record::{Ending, Stage, Terms};
 use crate::contract::{Context, Request, RequestInfo, UserInfo};

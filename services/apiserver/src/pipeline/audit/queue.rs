@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::backend::Item;
+use crate::rate_limit::TokenBucket;
 
 /// The receiving side of a [`Backend`](super::backend::Backend).
 pub(super) struct Queue {
@@ -15,17 +16,10 @@ pub(super) struct Queue {
     pub(super) most: usize,
     /// How long to wait for a batch to fill. With `None`, whatever is queued forms a batch.
     pub(super) wait: Option<Duration>,
-    pub(super) throttle: Option<Bucket>,
+    /// Each batch takes one token.
+    pub(super) throttle: Option<TokenBucket>,
     /// Closes the queue when cancelled.
     pub(super) end: CancellationToken,
-}
-
-/// A token bucket. Each batch takes one token.
-pub(super) struct Bucket {
-    rate: f64,
-    most: f64,
-    left: f64,
-    seen: Instant,
 }
 
 // === impl Queue ===
@@ -40,7 +34,7 @@ impl Queue {
                 return None;
             }
         }
-        if let Some(throttle) = &mut self.throttle {
+        if let Some(throttle) = &self.throttle {
             throttle.take().await;
         }
         Some(batch)
@@ -70,27 +64,5 @@ impl Queue {
                 self.items.recv_many(batch, room).await
             }
         }
-    }
-}
-
-// === impl Bucket ===
-
-impl Bucket {
-    /// Creates a full bucket that refills at `rate` tokens per second.
-    pub(super) fn new(rate: f64, most: u32) -> Self {
-        let most = f64::from(most);
-        Self { rate, most, left: most, seen: Instant::now() }
-    }
-
-    async fn take(&mut self) {
-        let now = Instant::now();
-        self.left = (self.left + (now - self.seen).as_secs_f64() * self.rate).min(self.most);
-        self.seen = now;
-        if self.left < 1.0 {
-            let missing = (1.0 - self.left) / self.rate;
-            sleep(Duration::try_from_secs_f64(missing).unwrap_or(Duration::MAX)).await;
-            (self.left, self.seen) = (1.0, Instant::now());
-        }
-        self.left -= 1.0;
     }
 }

@@ -77,7 +77,7 @@ impl Encryption {
             if let Some((kms, sealed)) = self.plugin_of(value)
                 && let Err(error) = kms.learn(sealed).await
             {
-                tracing::debug!(%error, "the key of a stored value can't be had");
+                tracing::debug!(%error, "failed to fetch the key of a stored value");
             }
         }
     }

@@ -6,7 +6,6 @@
 
 mod envelope;
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,6 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
 use rand::RngCore as _;
 use tokio::net::UnixStream;
 use tokio::sync::{Notify, watch};
@@ -25,6 +23,7 @@ use trireme_proto::kms::v2::{DecryptRequest, EncryptRequest, StatusRequest};
 use uuid::Uuid;
 
 use crate::error::ValueError;
+use crate::lookup_cache::LookupCache;
 use envelope::{SEED, Secret, Source};
 
 /// The polling intervals for a healthy and an unhealthy plugin.
@@ -43,7 +42,8 @@ pub(crate) struct Kms {
     /// The timeout of plugin calls.
     patience: Duration,
     current: ArcSwapOption<Current>,
-    known: Mutex<HashMap<Source, Known>>,
+    /// The plugin's responses to decryption requests. They only expire: the watch cache needs all keys at once.
+    known: LookupCache<Result<Arc<Secret>, String>, Source>,
     /// The plugin's error, or `None` if it is healthy.
     trouble: ArcSwap<Option<String>>,
     /// Notified when the plugin responds, after which unreadable values may be readable.
@@ -57,12 +57,6 @@ struct Current {
     source: Source,
     secret: Arc<Secret>,
     until: Instant,
-}
-
-/// The cached result of asking the plugin to decrypt a key.
-struct Known {
-    secret: Result<Arc<Secret>, String>,
-    since: Instant,
 }
 
 /// Why a call failed.
@@ -90,7 +84,7 @@ impl Kms {
             client: KeyManagementServiceClient::new(channel),
             patience,
             current: ArcSwapOption::empty(),
-            known: Mutex::default(),
+            known: LookupCache::new(usize::MAX),
             trouble: ArcSwap::from_pointee(Some("it was not asked yet".to_owned())),
             answered,
             failed: Notify::new(),
@@ -200,8 +194,8 @@ impl Kms {
     /// is known to be unresponsive, or has just rejected this key.
     pub(crate) async fn learn(&self, sealed: &[u8]) -> Result<(), String> {
         let (source, _) = Source::read(sealed)?;
-        if let Some(said) = self.known.lock().get(&source).filter(|known| known.is_fresh()) {
-            return said.secret.as_ref().map(|_| ()).map_err(Clone::clone);
+        if let Some(cached) = self.known.get(&source) {
+            return cached.map(|_| ());
         }
         self.trouble()?;
         let request = DecryptRequest {
@@ -232,13 +226,13 @@ impl Kms {
     }
 
     fn secret(&self, source: &Source) -> Option<Arc<Secret>> {
-        self.known.lock().get(source).filter(|known| known.is_fresh())?.secret.clone().ok()
+        self.known.get(source)?.ok()
     }
 
     fn remember(&self, source: Source, secret: Result<Arc<Secret>, String>) {
-        let mut known = self.known.lock();
-        known.retain(|_, known| known.is_fresh());
-        known.insert(source, Known { secret, since: Instant::now() });
+        // A rejection may be temporary.
+        let ttl = if secret.is_ok() { MEMORY } else { ILL };
+        self.known.put(source, secret, ttl);
     }
 
     async fn call<T>(
@@ -263,15 +257,6 @@ impl Kms {
             why: format!("failed to perform {method} of the KMS plugin: {code:?}: {}", status.message()),
             silent: matches!(code, tonic::Code::DeadlineExceeded | tonic::Code::Unavailable),
         })
-    }
-}
-
-// === impl Known ===
-
-impl Known {
-    /// Whether the cached result is still valid. A rejection may be temporary.
-    fn is_fresh(&self) -> bool {
-        self.since.elapsed() < if self.secret.is_ok() { MEMORY } else { ILL }
     }
 }
 

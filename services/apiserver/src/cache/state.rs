@@ -1,12 +1,11 @@
-//! The cache's only writer.
+//! The cache's contents, and how the feed changes them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, interval_at};
+use bytes::Bytes;
+use tokio::sync::watch;
 use trireme_kinds::Registry;
 use trireme_proto::mvccpb::event::EventType;
 use trireme_proto::mvccpb::{self, KeyValue};
@@ -14,158 +13,201 @@ use trireme_telemetry::attributes::REVISION;
 use trireme_telemetry::{Cause, Hop, Kind, Parent, SpanExt as _};
 
 use super::definitions::{self, Definitions};
-use super::pending_writes::PendingWrites;
+use super::pending_writes::{Announcements, PendingWrites};
 use super::resource::Resource;
 use super::slices::Slices;
-use super::{Cache, Head, Slot, Subscribe, Unreadable};
+use super::{Begin, Head, Selection, Slot, Slots, Subscription, TooOld, Unreadable};
 use crate::contract::Stored;
 use crate::error::Error;
 use crate::storage::codec::{self, Codec};
 use crate::storage::follow::{Feed, key_of};
 use crate::storage::{Encryption, causes, keys};
 
-/// The maximum number of feed messages applied before publishing.
-const BATCH: usize = 256;
-const COMMANDS: usize = 256;
-/// How often closed watchers of idle resources, and pending writes that never committed, are removed.
-const SWEEP: Duration = Duration::from_secs(30);
+/// The settings and the published data, which outlive a restart of the writer.
+#[derive(Clone)]
+pub(super) struct Shared {
+    root: Arc<str>,
+    pub(super) encryption: Encryption,
+    /// The built-in kinds that clients can see.
+    builtin_kinds: Arc<Registry>,
+    builtin_slots: Slots,
+    pub(super) slots: Arc<ArcSwap<Slots>>,
+    pub(super) kinds: Arc<ArcSwap<Registry>>,
+    pub(super) head: watch::Sender<Head>,
+    pub(super) slices: Arc<Slices>,
+    announcements: Announcements,
+}
 
-/// Owns the resources. Run it with [`Actor::run`].
-pub(crate) struct Actor {
-    root: String,
-    sealing: Encryption,
+/// Everything that the writer owns. It is rebuilt from the store after a panic.
+pub(super) struct State {
+    root: Arc<str>,
+    encryption: Encryption,
     resources: HashMap<String, Resource>,
     definitions: Definitions,
-    head: watch::Sender<Head>,
+    /// The progress so far. It is published only while it is synced.
+    head: Head,
+    published_head: watch::Sender<Head>,
+    /// The revision at which the replay after a list is complete.
     target: i64,
-    commands: mpsc::Receiver<Subscribe>,
-    feed: mpsc::Receiver<Feed>,
     pending_writes: PendingWrites,
     /// Values whose encryption key the KMS plugin has not provided yet, by store key.
     locked: BTreeMap<Box<str>, KeyValue>,
-    /// The number of snapshots published.
-    editions: u64,
-    answers: watch::Receiver<()>,
 }
 
-// === impl Actor ===
+/// The kinds that a cache holds besides custom resources.
+pub(crate) struct BuiltinKinds<'a> {
+    pub(crate) all: &'a Registry,
+    /// Kinds among them that are hidden from clients. The server still uses them.
+    pub(crate) disabled: Vec<Arc<trireme_kinds::Kind>>,
+    /// Further kinds that are stored but never served.
+    pub(crate) internal: Vec<Arc<trireme_kinds::Kind>>,
+}
 
-impl Actor {
-    /// Creates the cache and its actor for all stored kinds, including those that are stored but not served.
-    pub(crate) fn new(
-        kinds: &Registry,
-        unserved: impl IntoIterator<Item = Arc<trireme_kinds::Kind>>,
-        root: &str,
-        sealing: Encryption,
-        feed: mpsc::Receiver<Feed>,
-    ) -> (Cache, Self) {
-        let slots: HashMap<String, Arc<Slot>> = codecs(kinds)
-            .chain(unserved.into_iter().map(Codec::new))
-            .map(|codec| {
-                let resource = codec.kind.storage.clone();
-                (resource, Arc::new(Slot { codec, snapshot: ArcSwap::default() }))
-            })
+// === impl Shared ===
+
+impl Shared {
+    pub(super) fn new(
+        kinds: BuiltinKinds<'_>,
+        root: Arc<str>,
+        encryption: Encryption,
+        announcements: Announcements,
+    ) -> Self {
+        let slots: Slots = codecs(kinds.all)
+            .chain(kinds.internal.into_iter().map(Codec::new))
+            .map(|codec| (codec.kind.storage.clone(), Arc::new(Slot { codec, snapshot: ArcSwap::default() })))
             .collect();
-        let mut resources: HashMap<String, Resource> =
-            slots.iter().map(|(name, slot)| (name.clone(), Resource::new(slot.clone()))).collect();
-        let slices = Arc::new(Slices::default());
-        if let Some(kind) = kinds.by_resource("discovery.k8s.io", "v1", "endpointslices")
-            && let Some(resource) = resources.get_mut(&kind.storage)
-        {
-            resource.index(slices.clone());
+        let mut served = kinds.all.clone();
+        for kind in &kinds.disabled {
+            served.remove(&kind.group, &kind.version, &kind.plural);
         }
-        let definitions = Definitions::new(kinds, slots);
-        let (head, heads) = watch::channel(Head::default());
-        let (sender, commands) = mpsc::channel(COMMANDS);
-        let (written, pending_writes) = PendingWrites::new();
-        let (slots, kinds) = (definitions.slots(), definitions.kinds());
-        let cache = Cache { slots, kinds, head: heads, commands: sender, slices, written };
-        let actor = Self {
-            root: root.to_owned(),
-            answers: sealing.answers(),
-            sealing,
-            resources,
-            definitions,
-            head,
-            target: i64::MAX,
-            commands,
-            feed,
-            pending_writes,
-            locked: BTreeMap::new(),
-            editions: 0,
-        };
-        (cache, actor)
-    }
-
-    /// Hides some built-in kinds from clients. The server still uses them internally. Call this before the kinds are
-    /// first read.
-    pub(crate) fn hide(&mut self, kinds: &[Arc<trireme_kinds::Kind>]) {
-        if !kinds.is_empty() {
-            self.definitions.hide(kinds);
+        let served = Arc::new(served);
+        Self {
+            root,
+            encryption,
+            slots: Arc::new(ArcSwap::from_pointee(slots.clone())),
+            kinds: Arc::new(ArcSwap::new(served.clone())),
+            builtin_kinds: served,
+            builtin_slots: slots,
+            head: watch::Sender::default(),
+            slices: Arc::default(),
+            announcements,
         }
     }
+}
 
-    /// Runs until the feed ends.
-    pub(crate) async fn run(mut self) {
-        let mut batch = Vec::with_capacity(BATCH);
-        let mut sweep = interval_at(Instant::now() + SWEEP, SWEEP);
-        loop {
-            tokio::select! {
-                taken = self.feed.recv_many(&mut batch, BATCH) => {
-                    if taken == 0 {
-                        return;
-                    }
-                    self.pending_writes.listen();
-                    self.sealing.learn(batch.iter().flat_map(Feed::values)).await;
-                    self.apply(batch.drain(..));
-                }
-                Ok(()) = self.answers.changed(), if !self.locked.is_empty() => self.unlock().await,
-                Some(command) = self.commands.recv() => self.subscribe(command),
-                _ = sweep.tick() => {
-                    self.resources.values_mut().for_each(Resource::sweep);
-                    self.pending_writes.forget();
-                }
+// === impl State ===
+
+impl State {
+    /// Creates an empty state, and marks what an earlier writer published as out of date.
+    pub(super) fn new(shared: Shared) -> Self {
+        let resource = |slot: &Arc<Slot>| {
+            let mut resource = Resource::new(slot.clone());
+            if slot.codec.kind.group == "discovery.k8s.io" && slot.codec.kind.plural == "endpointslices" {
+                resource.index(shared.slices.clone());
             }
-        }
+            resource
+        };
+        let resources = shared.builtin_slots.iter().map(|(name, slot)| (name.clone(), resource(slot))).collect();
+        let mut state = Self {
+            root: shared.root,
+            encryption: shared.encryption,
+            resources,
+            definitions: Definitions::new(shared.builtin_kinds, shared.builtin_slots, shared.slots, shared.kinds),
+            head: Head::default(),
+            published_head: shared.head,
+            target: i64::MAX,
+            pending_writes: PendingWrites::new(shared.announcements),
+            locked: BTreeMap::new(),
+        };
+        state.publish();
+        state
     }
 
-    fn apply(&mut self, batch: impl Iterator<Item = Feed>) {
-        let mut head = *self.head.borrow();
+    /// Applies feed messages, and publishes the result.
+    pub(super) fn apply(&mut self, batch: Vec<Feed>) {
+        self.pending_writes.listen();
         for step in batch {
             match step {
                 Feed::Reset { items, revision, target } => {
+                    self.head = Head { revision, synced: false };
+                    self.target = target;
                     self.reset(items, revision);
                     self.define(revision);
-                    self.target = target;
-                    head = Head { revision, synced: false };
                 }
                 Feed::Revision { revision, events } => {
                     // Ignore duplicate messages.
-                    if revision > head.revision {
+                    if revision > self.head.revision {
                         self.revision(revision, events);
-                        head.revision = revision;
+                        self.head.revision = revision;
                     }
                 }
-                Feed::Progress(revision) => head.revision = head.revision.max(revision),
+                Feed::Progress(revision) => self.head.revision = self.head.revision.max(revision),
             }
         }
-        head.synced |= head.revision >= self.target;
+        if !self.head.synced && self.head.revision >= self.target {
+            self.head.synced = true;
+            // A kind becomes visible only once its objects are.
+            self.resources.values_mut().for_each(Resource::publish);
+            self.definitions.publish();
+        }
         self.publish();
-        self.head.send_replace(head);
     }
 
+    /// Publishes the snapshots and then the head. A replay starts in the past, so until it is complete readers keep
+    /// the snapshots that they had.
     fn publish(&mut self) {
-        self.resources.values_mut().for_each(|resource| resource.publish(&mut self.editions));
+        if self.head.synced {
+            self.resources.values_mut().for_each(Resource::publish);
+            self.published_head.send_replace(self.head);
+        } else {
+            self.published_head.send_if_modified(|head| std::mem::take(&mut head.synced));
+        }
+    }
+
+    pub(super) fn is_synced(&self) -> bool {
+        self.head.synced
+    }
+
+    /// Starts a watch. Returns `None` if there is no such resource.
+    pub(super) fn subscribe(
+        &mut self,
+        name: String,
+        selection: Arc<Selection>,
+        begin: Begin,
+    ) -> Option<Result<Subscription, TooOld>> {
+        let resource = self.resources.get_mut(&name)?;
+        let subscription = resource.subscribe(selection, begin, self.head.revision);
+        metrics::gauge!("apiserver_longrunning_requests", "resource" => name).set(resource.watchers() as f64);
+        Some(subscription)
+    }
+
+    /// Ends all watches without an error.
+    pub(super) fn close_watchers(&mut self) {
+        self.resources.values_mut().for_each(Resource::close_watchers);
+    }
+
+    /// Removes closed watchers, and pending writes that never committed.
+    pub(super) fn sweep(&mut self) {
+        self.resources.values_mut().for_each(Resource::sweep);
+        self.pending_writes.forget();
+    }
+
+    /// Whether any value is waiting for its KMS plugin.
+    pub(super) fn has_locked(&self) -> bool {
+        !self.locked.is_empty()
+    }
+
+    /// The values that are waiting for their KMS plugin.
+    pub(super) fn locked_values(&self) -> Vec<Bytes> {
+        self.locked.values().map(|kv| kv.value.clone()).collect()
     }
 
     /// Retries the values that could not be decrypted. Successes reach every consumer: watchers relist, derived data is
     /// rebuilt because the edition changes, and tasks waiting for changes are woken although nothing was written.
-    async fn unlock(&mut self) {
-        let locked = std::mem::take(&mut self.locked);
-        self.sealing.learn(locked.values().map(|kv| &kv.value)).await;
-        let head = self.head.borrow().revision;
-        for (key, kv) in locked {
-            if self.sealing.is_locked(&kv.value) {
+    pub(super) fn unlock(&mut self) {
+        let head = self.head.revision;
+        for (key, kv) in std::mem::take(&mut self.locked) {
+            if self.encryption.is_locked(&kv.value) {
                 self.locked.insert(key, kv);
                 continue;
             }
@@ -178,12 +220,11 @@ impl Actor {
         // The decrypted values may include CRDs.
         self.define(head);
         self.publish();
-        self.head.send_modify(|_| {});
     }
 
     /// Holds a value that can be decrypted once its KMS plugin responds.
     fn keep_locked(&mut self, kv: &KeyValue) {
-        if let Some(key) = key_of(kv).filter(|_| self.sealing.is_locked(&kv.value)) {
+        if let Some(key) = key_of(kv).filter(|_| self.encryption.is_locked(&kv.value)) {
             self.locked.insert(key.into(), kv.clone());
         }
     }
@@ -282,7 +323,8 @@ impl Actor {
         let Some(changes) = self.definitions.update(definitions.objects()) else { return };
         for (name, slot) in changes {
             // Its watches end without an error after their queued events, as upstream's do.
-            let before = self.resources.remove(&name).map(Resource::unwatched);
+            let mut before = self.resources.remove(&name);
+            before.iter_mut().for_each(Resource::close_watchers);
             let Some(slot) = slot else {
                 // Objects outlive a CRD whose finalizer was removed, and the next CRD of that name inherits them.
                 self.resources.extend(before.filter(|before| !before.is_empty()).map(|before| (name, before)));
@@ -311,10 +353,12 @@ impl Actor {
             items.sort_by(|a, b| a.key.cmp(&b.key));
             if let Some(resource) = self.resources.get_mut(&name) {
                 resource.reset(items, unreadable, revision);
-                resource.publish(&mut self.editions);
+                resource.publish();
             }
         }
-        self.definitions.publish();
+        if self.head.synced {
+            self.definitions.publish();
+        }
     }
 
     fn resource_of(&self, kv: &KeyValue) -> Option<String> {
@@ -332,7 +376,7 @@ impl Actor {
             keys::resources(&self.root, key).find_map(|(name, _)| Some((name, self.resources.get(name)?)))?;
         let codec = &resource.slot.codec;
         let read = self
-            .sealing
+            .encryption
             .open(&codec.kind.group_resource(), key, &kv.value)
             .and_then(|opened| codec.read(key, &opened.value, kv.mod_revision, read_cause(kv)));
         if let Err(error) = &read {
@@ -346,13 +390,12 @@ impl Actor {
             }),
         ))
     }
+}
 
-    fn subscribe(&mut self, command: Subscribe) {
-        let head = self.head.borrow().revision;
-        let Some(resource) = self.resources.get_mut(&command.resource) else { return };
-        let _ = command.reply.send(resource.subscribe(command.selection, command.begin, head));
-        metrics::gauge!("apiserver_longrunning_requests", "resource" => command.resource)
-            .set(resource.watchers() as f64);
+impl Drop for State {
+    /// A panic may have interrupted a revision. A watcher that resumed after it would miss the rest, so all relist.
+    fn drop(&mut self) {
+        self.resources.values_mut().for_each(Resource::expire_watchers);
     }
 }
 

@@ -1,0 +1,60 @@
+//! Runs costly writes on their own threads.
+//!
+//! Decoding, validation and CEL do not yield, so on an I/O thread they would delay all its connections, `/livez` included.
+//! Small writes stay there, because changing threads would cost them more than the work does.
+
+use std::panic::resume_unwind;
+use std::sync::{Arc, LazyLock};
+
+use tokio::runtime::{Builder, Runtime};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument as _;
+use trireme_machinery::status::Status;
+
+use super::Answer;
+use super::engine::Engine;
+use crate::contract::{Context, Request};
+
+/// The size above which an object is costly to write.
+const LARGE: usize = 64 << 10;
+/// The same for a custom resource, whose validation rules can take quadratic time.
+const LARGE_CUSTOM: usize = 8 << 10;
+
+/// One thread per core, which also bounds how many large bodies are being parsed at a time.
+static WORKERS: LazyLock<std::io::Result<Runtime>> =
+    LazyLock::new(|| Builder::new_multi_thread().thread_name("costly-writes").enable_all().build());
+
+impl Engine {
+    /// Whether a request writes a large object, or a CustomResourceDefinition, whose rules and patterns are compiled.
+    pub(super) fn is_costly(&self, request: &Request) -> bool {
+        let info = &request.info;
+        if !info.is_resource || !matches!(info.verb.as_str(), "create" | "update" | "patch") {
+            return false;
+        }
+        let Some(kind) = self.kinds().by_resource(&info.group, &info.version, &info.resource) else { return false };
+        let limit = if kind.custom.is_some() { LARGE_CUSTOM } else { LARGE };
+        // A small patch costs as much as the object that it changes.
+        let stored_is_large = || {
+            let namespace = if kind.namespaced { info.namespace.as_str() } else { "" };
+            let stored = self.cache.get(&kind.storage, &self.key(&kind, namespace, &info.name));
+            stored.is_some_and(|stored| stored.body.len() > limit)
+        };
+        info.group == "apiextensions.k8s.io"
+            || request.body.len() > limit
+            || (!info.name.is_empty() && stored_is_large())
+    }
+
+    /// Like [`Self::dispatch`], on a worker thread. Dropping the future cancels the work, and a panic propagates.
+    pub(super) async fn offload(&self, context: &Arc<Context>, request: &Request) -> Result<Answer, Status> {
+        let workers =
+            WORKERS.as_ref().map_err(|error| Status::internal(format!("failed to start threads: {error}")))?;
+        let (engine, context, request) = (self.clone(), context.clone(), request.clone());
+        let work = async move { engine.dispatch(&context, &request).await };
+        metrics::counter!("apiserver_offloaded_writes_total").increment(1);
+        match AbortOnDropHandle::new(workers.spawn(work.in_current_span())).await {
+            Ok(outcome) => outcome,
+            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+            Err(error) => Err(Status::internal(error.to_string())),
+        }
+    }
+}

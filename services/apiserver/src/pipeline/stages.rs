@@ -1,0 +1,321 @@
+//! The stages of a request, in the order in which [`serve`](super::serve) runs them: deadline, authentication, audit of
+//! the arrival, flow classification, tracing, concurrency limit, authorization, body, execution, and finally metrics and
+//! audit of the response.
+
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use tokio::time::{Instant, timeout_at};
+use tracing::Instrument as _;
+use trireme_machinery::duration;
+use trireme_machinery::status::Status;
+use trireme_telemetry::SpanExt as _;
+use trireme_telemetry::attributes::{ERROR_TYPE, HTTP_STATUS, OBJECT, REVISION};
+
+use super::engine::Engine;
+use super::limit::{Permit, is_long};
+use super::{Answer, audit, measure};
+use crate::auth::{Attributes, Selectors, impersonation};
+use crate::contract::context::Impersonator;
+use crate::contract::record::{Ending, Terms};
+use crate::contract::user::ANONYMOUS;
+use crate::contract::{Context, Credentials, Request, UserInfo};
+use crate::error::overdue;
+use crate::flowcontrol::Flow;
+
+/// The extra time after the client's timeout in which a request may report that it timed out.
+const TIMEOUT_GRACE: Duration = Duration::from_millis(200);
+
+/// The message for a request that panicked.
+pub(crate) const PANICKED: &str = "This request caused apiserver to panic. Look in the logs for details.";
+
+/// A request's state between the stages.
+pub(crate) struct Call {
+    pub(crate) context: Arc<Context>,
+    pub(crate) span: tracing::Span,
+    arrived: Instant,
+}
+
+/// A request in progress. If it is dropped early, the client disconnected or timed out and gets no response.
+struct InFlight<'a> {
+    engine: &'a Engine,
+    context: &'a Context,
+    request: &'a Request,
+    is_over: bool,
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        if !self.is_over {
+            self.engine.audit_if_abandoned(self.context, self.request);
+        }
+    }
+}
+
+// === impl Call ===
+
+impl Call {
+    /// The call of a request that was rejected before its trace started.
+    pub(super) fn untraced(context: Context, arrived: Instant) -> Self {
+        Self { context: Arc::new(context), span: tracing::Span::none(), arrived }
+    }
+
+    /// Runs `work` if the request was admitted. It holds the permit until it is done; a watch, until its initial events
+    /// are delivered.
+    pub(super) async fn run(
+        &self,
+        permit: Result<Permit, Status>,
+        work: impl Future<Output = Result<Answer, Status>>,
+    ) -> Result<Answer, Status> {
+        let permit = permit?;
+        // Pinned here, so that the wrappers hold a reference instead of copies of a large future.
+        let work = pin!(work);
+        let mut outcome = self.isolated(self.within_deadline(work)).await;
+        if let Ok(Answer::Watch(watcher)) = &mut outcome {
+            watcher.begins_from(permit, self.context.deadline);
+        }
+        outcome
+    }
+
+    /// Runs `work` in the request's span. A panic fails only this request.
+    pub(super) async fn isolated<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        // A span that waits for the request's object is not entered yet.
+        let span = self.context.trace.own().map_or_else(tracing::Span::none, |_| self.span.clone());
+        // The panic's own message is in the log.
+        AssertUnwindSafe(work.instrument(span)).catch_unwind().await.unwrap_or_else(|_| Err(Status::internal(PANICKED)))
+    }
+
+    /// Cancels `work` at the deadline, unless the request is long-running.
+    pub(super) async fn within_deadline<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        if is_long(&self.context.info) {
+            return work.await;
+        }
+        timeout_at(self.context.deadline + TIMEOUT_GRACE, work).await.unwrap_or_else(|_| Err(overdue()))
+    }
+}
+
+// === impl Engine ===
+
+impl Engine {
+    /// Returns the context of a request whose user is not known yet, and its time of arrival.
+    pub(super) fn new_context(request: &Request) -> (Context, Instant) {
+        let arrived = Instant::now();
+        let mut context = Context::new(request.info.clone(), UserInfo::default());
+        context.user_agent.clone_from(&request.user_agent);
+        context.source = request.source;
+        context.fence.clone_from(&request.fence);
+        if let Some(id) = &request.audit_id {
+            context.audit_id.clone_from(id);
+        }
+        (context, arrived)
+    }
+
+    /// Returns the request's deadline.
+    pub(super) fn deadline(&self, request: &Request, arrived: Instant) -> Result<Instant, Status> {
+        let most = self.request_timeout;
+        // Long-running requests have their own timeouts, and a proxied request's parameters belong to its backend.
+        if is_long(&request.info) {
+            return Ok(arrived + most);
+        }
+        let Some(text) = request.param("timeout").filter(|text| !text.is_empty()) else { return Ok(arrived + most) };
+        let asked = duration::parse(text)
+            .map_err(|why| Status::bad_request(format!("invalid timeout specified in the request URL - {why}")))?;
+        // A zero or negative timeout counts as unset.
+        let asked = u64::try_from(asked).ok().filter(|nanoseconds| *nanoseconds > 0).map(Duration::from_nanos);
+        Ok(arrived + asked.map_or(most, |asked| asked.min(most)))
+    }
+
+    /// Sets the request's user. A failure that occurred while the server was starting is retried.
+    pub(super) async fn authenticate(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
+        match self.identify(context, request).await {
+            Err(refusal) if self.warmed(&refusal, context.deadline).await => self.identify(context, request).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Rejects invalid and anonymous credentials, for an endpoint that has not read its request yet.
+    pub(crate) async fn require_credentials(&self, credentials: Credentials) -> Result<(), Status> {
+        let request = Request { credentials, ..Request::default() };
+        let (mut context, _) = Self::new_context(&request);
+        match self.verify_credentials(&mut context, &request).await {
+            Err(refusal) if self.warmed(&refusal, context.deadline).await => {
+                self.verify_credentials(&mut context, &request).await?;
+            }
+            outcome => outcome?,
+        }
+        if context.user.name == ANONYMOUS { Err(Status::unauthorized("Unauthorized")) } else { Ok(()) }
+    }
+
+    async fn identify(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
+        self.verify_credentials(context, request).await?;
+        self.impersonate(context, request).await
+    }
+
+    async fn verify_credentials(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
+        let user = self.parts()?.authenticator.authenticate(&request.credentials, &request.info.path);
+        // Authentication may call other services.
+        let user = timeout_at(context.deadline, user).await;
+        context.user = user.unwrap_or_else(|_| Err(Status::unauthorized("Unauthorized")))?;
+        Ok(())
+    }
+
+    async fn impersonate(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
+        let headers = &request.credentials.headers;
+        // Most requests do not impersonate.
+        if headers.is_empty() {
+            return Ok(());
+        }
+        let (caller, attributes) = (&context.user, Attributes::of(&request.info));
+        let authorizer = self.parts()?.authorizer.judge();
+        let resolve = || impersonation::apply(&authorizer, caller, &attributes, headers);
+        let other = authorizer.settle(context.deadline, resolve).await?;
+        if let Some(other) = other {
+            let user = std::mem::replace(&mut context.user, other.user);
+            context.impersonator = Some(Impersonator { user, constraint: other.constraint });
+        }
+        Ok(())
+    }
+
+    /// Chooses the audit level, and records that the request was received. Fails if a strict backend cannot.
+    pub(super) async fn audit_arrival(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
+        let Some(audit) = &self.audit else { return Ok(()) };
+        let caller = context.impersonator.as_ref().map_or(&context.user, |impersonator| &impersonator.user);
+        context.audit = audit.terms(Some(caller).filter(|caller| caller.is_known()), &context.info);
+        if audit.received(context, request).await {
+            return Ok(());
+        }
+        metrics::counter!("apiserver_audit_requests_rejected_total").increment(1);
+        // No further audit events are recorded for it.
+        context.audit = Terms::default();
+        Err(Status::internal("failed to store audit event"))
+    }
+
+    /// Finds the request's flow, for API Priority and Fairness.
+    pub(super) fn classify(&self, context: &mut Context, request: &Request, arrived: Instant) -> Option<Flow> {
+        let flow = self.flow(request, context, arrived)?;
+        context.flow = Some(flow.schema.ids.clone());
+        Some(flow)
+    }
+
+    /// Opens the request's span. That depends on the user, so authentication is recorded afterwards.
+    pub(super) fn start_trace(&self, context: Context, request: &Request, arrived: Instant) -> Call {
+        let span = self.open_span(request, &context);
+        if context.trace.is_recorded() {
+            let took = i64::try_from(arrived.elapsed().as_micros()).unwrap_or(i64::MAX);
+            span.in_scope(|| context.step("authenticate").attribute("took_us", took));
+        }
+        Call { context: Arc::new(context), span, arrived }
+    }
+
+    /// Authorizes the request. A resource request then waits until the watch cache has synced.
+    pub(super) async fn authorize(&self, context: &Context, request: &Request) -> Result<(), Status> {
+        let _span = context.step("authorize");
+        let selectors = selectors(request);
+        let attributes = Attributes::of(&context.info).selecting(&selectors);
+        let authorizer = &self.parts()?.authorizer;
+        let mut decision = authorizer.authorize(context, &attributes).await;
+        let mut refusal = decision.refusal(&context.user, &attributes);
+        if let Some(first) = &refusal
+            && self.warmed(first, context.deadline).await
+        {
+            decision = authorizer.authorize(context, &attributes).await;
+            refusal = decision.refusal(&context.user, &attributes);
+        }
+        if self.audit.is_some() {
+            let is_undecided = refusal.is_some() && decision.error.is_some();
+            if !is_undecided {
+                context.annotate("authorization.k8s.io/decision", if refusal.is_none() { "allow" } else { "forbid" });
+            }
+            let reason = if is_undecided { "internal error".to_owned() } else { decision.reason };
+            context.annotate("authorization.k8s.io/reason", reason);
+        }
+        match refusal {
+            Some(refusal) => Err(refusal),
+            // Fail-open webhooks time out at the deadline, which the client chooses. Stop here, so that it cannot
+            // bypass them.
+            None if context.remaining().is_zero() => Err(overdue()),
+            None if request.info.is_resource => self.filled(context.deadline).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Reads the body within the server's request timeout.
+    pub(super) async fn read_body(
+        &self,
+        call: &Call,
+        body: impl Future<Output = Result<Bytes, Status>>,
+    ) -> Result<Bytes, Status> {
+        let read = timeout_at(call.arrived + self.request_timeout, body).await;
+        read.unwrap_or_else(|_| Err(Status::timeout("request did not complete within the allotted timeout", 0)))
+    }
+
+    /// Executes the request. It is audited even if the client disconnects, since it may still take effect.
+    pub(super) async fn execute(&self, call: &Call, request: &Request) -> Result<Answer, Status> {
+        let context = &call.context;
+        let mut in_flight = InFlight { engine: self, context, request, is_over: false };
+        let outcome = if self.is_costly(request) {
+            self.offload(context, request).await
+        } else {
+            self.dispatch(context, request).await
+        };
+        in_flight.is_over = true;
+        outcome
+    }
+
+    /// From here on, the request is audited even if it ends without a response.
+    pub(super) fn audit_if_abandoned(&self, context: &Context, request: &Request) {
+        context.ends_with(self.audit.as_ref().and_then(|audit| audit.abandoned(context, request)));
+    }
+
+    /// Records the outcome in the trace, the metrics and the audit log. The result audits the end of a streamed response
+    /// when it is dropped.
+    pub(super) fn finish(
+        &self,
+        call: &Call,
+        request: &Request,
+        outcome: &Result<Answer, Status>,
+    ) -> impl Future<Output = Option<Ending>> + use<> {
+        let Call { context, span, arrived } = call;
+        let code = outcome.as_ref().map_or_else(|status| status.code, Answer::code);
+        context.forget_ending();
+        end_trace(call, outcome, code);
+        measure::count(&self.kinds(), request, code, arrived.elapsed());
+        let record = self.audit.as_ref().and_then(|audit| {
+            let step = span.in_scope(|| context.step("audit"));
+            audit.answered(context, request, outcome, code, step)
+        });
+        audit::store(record)
+    }
+}
+
+fn end_trace(Call { context, span, .. }: &Call, outcome: &Result<Answer, Status>, code: u16) {
+    context.trace.close();
+    if context.trace.own().is_none() {
+        return;
+    }
+    span.attribute(HTTP_STATUS, i64::from(code));
+    if context.written() > 0 {
+        span.attribute(REVISION, context.written());
+    }
+    // A create request has no name in its path.
+    if let (Ok(Answer::Object(answer)), "") = (outcome, context.info.name.as_str()) {
+        span.attribute(OBJECT, answer.object.name().to_owned());
+    }
+    if code >= 500 {
+        span.attribute(ERROR_TYPE, code.to_string());
+        span.fail(outcome.as_ref().err().map(|status| status.message.clone()).unwrap_or_default());
+    }
+}
+
+/// The request's selectors, if they can be parsed. Some authorizers use them.
+fn selectors(request: &Request) -> Selectors {
+    if !matches!(request.info.verb.as_str(), "list" | "watch" | "deletecollection") {
+        return Selectors::default();
+    }
+    let text = |name: &str| request.param(name).unwrap_or_default();
+    Selectors::parse(text("fieldSelector"), text("labelSelector"))
+}

@@ -1,0 +1,55 @@
+//! Ends a response stream whose client has stopped reading.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::task::Poll;
+
+use futures::{FutureExt as _, Stream, StreamExt as _};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+
+/// Drops `stream` at the deadline. actix does not poll a body while its connection is full, so a separate task on the
+/// same thread has to do that. A client that reads again finds the end after the items that were already sent.
+pub(super) fn drop_at<S: Stream + 'static>(deadline: Instant, stream: S) -> impl Stream<Item = S::Item> {
+    let slot = Rc::new(RefCell::new(Some(Box::pin(stream))));
+    let shared = Rc::clone(&slot);
+    let mut timer = AbortOnDropHandle::new(tokio::task::spawn_local(async move {
+        sleep_until(deadline).await;
+        drop(shared.take());
+    }));
+    futures::stream::poll_fn(move |cx| {
+        let mut slot = slot.borrow_mut();
+        let Some(stream) = slot.as_mut() else { return Poll::Ready(None) };
+        let next = stream.poll_next_unpin(cx);
+        if next.is_pending() && timer.poll_unpin(cx).is_ready() {
+            *slot = None;
+            return Poll::Ready(None);
+        }
+        next
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::task::LocalSet;
+
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_is_dropped_at_its_deadline_whether_or_not_it_is_read() {
+        let test = async {
+            let item = Rc::new(());
+            let mut unread = drop_at(Instant::now() + MINUTE, futures::stream::repeat(item.clone()));
+            assert!(unread.next().await.is_some());
+            let mut idle = drop_at(Instant::now() + 2 * MINUTE, futures::stream::pending::<()>());
+            assert!(idle.next().await.is_none());
+            assert_eq!(Rc::strong_count(&item), 1, "the unread stream was dropped");
+            assert!(unread.next().await.is_none());
+        };
+        LocalSet::new().run_until(test).await;
+    }
+}
