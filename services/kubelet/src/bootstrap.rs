@@ -1,5 +1,5 @@
-//! How a node joins: with credentials that are good for nothing else (`--bootstrap-kubeconfig`) the kubelet asks for a
-//! certificate of its own, and writes the kubeconfig that names it. One that it has and that is good is kept.
+//! TLS bootstrapping: the kubelet uses the limited credentials of `--bootstrap-kubeconfig` to request its own client
+//! certificate, and writes a kubeconfig that refers to it. An existing valid certificate is reused.
 
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -19,10 +19,10 @@ use trireme_client::{Client, Informer, ObjectKey, PostParams, Tasks};
 use trireme_service::tls::Identity;
 
 const SIGNER: &str = "kubernetes.io/kube-apiserver-client-kubelet";
-/// How long a request may wait until it is approved and signed, as upstream's: after that the credentials may be over.
-const PATIENCE: Duration = Duration::from_secs(3600);
+/// The timeout for a CSR to be approved and signed, as upstream. The bootstrap credentials may have expired by then.
+const SIGNING_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Gets the kubeconfig that the flags name, if there is none that is good. Waits until somebody approves and signs.
+/// Creates the file of `--kubeconfig`, unless a valid one exists. Waits until the CSR is approved and signed.
 pub(crate) async fn join(config: &Config, tasks: &Tasks) -> Result<()> {
     let (Some(bootstrap), Some(kubeconfig)) = (&config.bootstrap_kubeconfig, &config.client.kubeconfig) else {
         return Ok(());
@@ -30,23 +30,23 @@ pub(crate) async fn join(config: &Config, tasks: &Tasks) -> Result<()> {
     if is_good(kubeconfig) {
         return Ok(());
     }
-    tracing::info!(kubeconfig = %kubeconfig.display(), "there is no good certificate of this node: one is asked for");
+    tracing::info!(kubeconfig = %kubeconfig.display(), "no valid node certificate; requesting one");
     let way = trireme_client::Config::from_kubeconfig(bootstrap, None)
         .map_err(|error| Error::Config(format!("--bootstrap-kubeconfig: {error}")))?;
     let client = Client::new(way.clone())?;
     client.wait_until_reachable().await;
-    let key = KeyPair::generate().map_err(|error| Error::Config(format!("no key could be made: {error}")))?;
+    let key = KeyPair::generate().map_err(|error| Error::Config(format!("failed to generate a key: {error}")))?;
     let chain = certificate(&client, tasks, &config.node_name, &key).await?;
-    // The kubeconfig may be elsewhere, and what it names is looked for from there.
-    let folder = std::path::absolute(config.root_dir.join("pki"));
-    let folder = folder.map_err(|error| Error::io("find", &config.root_dir, error))?;
-    let current = keep(&folder, &chain, &key)?;
+    // The path must be absolute, since relative paths are resolved against the kubeconfig's directory.
+    let directory = std::path::absolute(config.root_dir.join("pki"));
+    let directory = directory.map_err(|error| Error::io("find", &config.root_dir, error))?;
+    let current = keep(&directory, &chain, &key)?;
     write(kubeconfig, text(&way, &current).as_bytes())?;
-    tracing::info!(certificate = %current.display(), "this node has a certificate");
+    tracing::info!(certificate = %current.display(), "received the node certificate");
     Ok(())
 }
 
-/// Whether a kubeconfig has a certificate that has not ended.
+/// Whether a kubeconfig has an unexpired client certificate.
 fn is_good(kubeconfig: &Path) -> bool {
     let config = trireme_client::Config::from_kubeconfig(kubeconfig, None).ok();
     let Some((certificate, key)) = config.and_then(|config| config.identity) else { return false };
@@ -54,7 +54,7 @@ fn is_good(kubeconfig: &Path) -> bool {
     peer.is_ok_and(|peer| peer.not_after > Timestamp::now().as_second())
 }
 
-/// The certificate that the cluster's signer makes for the key, PEM.
+/// Requests a certificate for the key from the cluster's signer, and returns it as PEM.
 async fn certificate(client: &Client, tasks: &Tasks, node: &str, key: &KeyPair) -> Result<Vec<u8>> {
     let request = CertificateSigningRequest {
         metadata: ObjectMeta { generate_name: Some("node-csr-".into()), ..ObjectMeta::default() },
@@ -75,8 +75,8 @@ async fn certificate(client: &Client, tasks: &Tasks, node: &str, key: &KeyPair) 
         informer.synced().await;
         informer.until(&place, is_over).await;
     };
-    if tokio::time::timeout(PATIENCE, answered).await.is_err() {
-        return Err(Error::Api(format!("certificatesigningrequest \"{name}\" was not answered in an hour")));
+    if tokio::time::timeout(SIGNING_TIMEOUT, answered).await.is_err() {
+        return Err(Error::Api(format!("certificatesigningrequest \"{name}\" was not signed within an hour")));
     }
     let answered = informer.store().get(&place);
     let gone = || Err(Error::NotFound(format!("certificatesigningrequest \"{name}\" not found")));
@@ -89,15 +89,15 @@ fn request(node: &str, key: &KeyPair) -> Result<String> {
     params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
     params.distinguished_name.push(DnType::CommonName, format!("system:node:{node}"));
     let request = params.serialize_request(key).and_then(|request| request.pem());
-    request.map_err(|error| Error::Config(format!("no request for a certificate could be made: {error}")))
+    request.map_err(|error| Error::Config(format!("failed to create a certificate signing request: {error}")))
 }
 
-/// Whether there is nothing to wait for any more: a request that was deleted is never answered.
+/// Whether the wait is over: the CSR has an outcome, or was deleted and will never get one.
 fn is_over(request: Option<&CertificateSigningRequest>) -> bool {
     request.is_none_or(|request| answer(request).is_some())
 }
 
-/// What became of a request; `None` while it waits.
+/// The outcome of a CSR, or `None` while it is pending.
 fn answer(request: &CertificateSigningRequest) -> Option<Result<Vec<u8>>> {
     let status = request.status.as_ref()?;
     if let Some(certificate) = &status.certificate {
@@ -109,11 +109,11 @@ fn answer(request: &CertificateSigningRequest) -> Option<Result<Vec<u8>>> {
     Some(Err(Error::Refused(format!("the request for this node's certificate: {what}: {why}"))))
 }
 
-/// Keeps certificate and key in a file of their own, and answers the name under which the newest is found.
-fn keep(folder: &Path, chain: &[u8], key: &KeyPair) -> Result<PathBuf> {
+/// Writes the certificate and key to a new file, and returns the path of the symlink to the newest one.
+fn keep(directory: &Path, chain: &[u8], key: &KeyPair) -> Result<PathBuf> {
     let name = Timestamp::now().strftime("kubelet-client-%Y-%m-%d-%H-%M-%S.pem").to_string();
-    let current = folder.join("kubelet-client-current.pem");
-    write(&folder.join(&name), &[chain, b"\n", key.serialize_pem().as_bytes()].concat())?;
+    let current = directory.join("kubelet-client-current.pem");
+    write(&directory.join(&name), &[chain, b"\n", key.serialize_pem().as_bytes()].concat())?;
     let new = current.with_extension("tmp");
     let link = || -> std::io::Result<()> {
         let _ = std::fs::remove_file(&new);
@@ -124,7 +124,7 @@ fn keep(folder: &Path, chain: &[u8], key: &KeyPair) -> Result<PathBuf> {
     Ok(current)
 }
 
-/// The kubeconfig that leads the same way with this certificate.
+/// Renders a kubeconfig for the same API server that authenticates with this certificate.
 fn text(way: &trireme_client::Config, certificate: &Path) -> String {
     let mut cluster = json!({"server": way.server.as_str().trim_end_matches('/')});
     if let Some(authority) = &way.certificate_authority {
@@ -149,7 +149,7 @@ fn text(way: &trireme_client::Config, certificate: &Path) -> String {
     format!("{config:#}\n")
 }
 
-/// Writes a file that only its owner reads, whole or not at all, in a folder that is made if it is missing.
+/// Writes a file atomically, readable only by its owner. Creates the parent directory if it is missing.
 fn write(path: &Path, content: &[u8]) -> Result<()> {
     let new = path.with_extension("tmp");
     let put = || -> std::io::Result<()> {
@@ -180,7 +180,7 @@ mod tests {
         let current = keep(&dir.path().join("pki"), made.cert.pem().as_bytes(), &made.signing_key).unwrap();
         write(&kubeconfig, text(&way, &current).as_bytes()).unwrap();
         assert!(is_good(&kubeconfig));
-        assert!(std::fs::read_link(&current).unwrap().is_relative(), "it leads there wherever the folder is");
+        assert!(std::fs::read_link(&current).unwrap().is_relative(), "it leads there wherever the directory is");
         let kept = trireme_client::Config::from_kubeconfig(&kubeconfig, None).unwrap();
         assert_eq!((kept.server, kept.certificate_authority), (way.server, Some(b"ca".to_vec())));
     }

@@ -374,7 +374,7 @@ impl Manager {
     fn upsert(&mut self, pod: Arc<Pod>, cause: Cause) {
         let uid = view::uid(&pod).to_owned();
         if self.swept.contains(&uid) {
-            // A static Pod has the uid that it had before.
+            // A static Pod that is added again has the same UID as before.
             self.held.retain(|(held, _)| view::uid(held) != uid);
             self.held.push((pod, cause));
             return;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// An API server that takes requests and answers as many as it is let.
+/// A fake API server that blocks each request until the test releases a response.
 struct Hanging {
     asked: AtomicUsize,
     answers: Semaphore,
@@ -91,7 +91,7 @@ fn wanted(name: &str) -> Arc<Pod> {
     pod(name, view::CONFIG_HASH, "new")
 }
 
-/// Lets what can go on do so.
+/// Yields so that all runnable tasks make progress.
 async fn settle() {
     for _ in 0..100 {
         tokio::task::yield_now().await;
@@ -115,7 +115,7 @@ async fn each_pod_has_one_request_in_flight() {
     }
     assert_eq!((server.asked(), running.len()), (3, 3), "one create and two deletes");
 
-    // One is answered: that Pod alone is looked at again.
+    // After one response, only that Pod is checked again.
     server.answers.add_permits(1);
     let over = running.join_next().await.unwrap().unwrap();
     assert!(keeper.done(&over), "it was looked at meanwhile");

@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(difference(&before, &now), Changed::from(["b".into(), "c".into(), "d".into()]));
     }
 
-    /// A runtime without events: one that says so itself, or one that is known to be too old. Tells what it is asked.
+    /// A runtime without events: it either returns `Unimplemented` or is known to be too old. Records its calls.
     struct Dumb {
         old: bool,
         asked: mpsc::UnboundedSender<&'static str>,
@@ -160,7 +160,7 @@ mod tests {
         }
     }
 
-    /// What it is asked at first, and when it was away.
+    /// The calls that the runtime receives at startup and after an outage.
     async fn asked(old: bool, questions: usize) -> Vec<&'static str> {
         let up = Condition { runtime: Ok(()), network: Ok(()) };
         let (told, condition) = watch::channel(Condition::default());
@@ -186,7 +186,7 @@ mod tests {
         all
     }
 
-    /// containerd logs an error for each such question.
+    /// containerd logs an error for each unsupported event request.
     #[tokio::test]
     async fn event_support_is_checked_again_after_an_outage() {
         assert_eq!(asked(false, 2).await, ["version", "events", "version", "events"]);

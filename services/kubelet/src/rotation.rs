@@ -1,4 +1,4 @@
-//! Logs that grew too long are put aside, and the oldest are removed.
+//! Container log rotation: oversized logs are rotated, and the oldest files are removed.
 
 use crate::cri::Cri;
 use crate::error::{Error, Result};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_proto::runtime::v1 as pb;
 
-/// The task that looks after them.
+/// Periodically rotates the oversized logs of running containers.
 pub(crate) async fn keep(cri: Cri, max_bytes: u64, max_files: usize, period: Duration) {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -23,14 +23,14 @@ pub(crate) async fn keep(cri: Cri, max_bytes: u64, max_files: usize, period: Dur
                 continue;
             }
             if let Err(error) = rotate(&cri, &container.id, path, max_files).await {
-                tracing::warn!(%error, log = status.log_path, "a log was not rotated");
+                tracing::warn!(%error, log = status.log_path, "failed to rotate container log");
             }
         }
     }
 }
 
 async fn rotate(cri: &Cri, id: &str, path: &Path, max_files: usize) -> Result<()> {
-    // With the one that is being written there are as many as allowed.
+    // The active log counts towards `max_files`.
     let mut old = set_aside(path);
     old.sort();
     let surplus = (old.len() + 2).saturating_sub(max_files);
@@ -42,14 +42,14 @@ async fn rotate(cri: &Cri, id: &str, path: &Path, max_files: usize) -> Result<()
     let aside = PathBuf::from(aside);
     std::fs::rename(path, &aside).map_err(|error| Error::io("move", path, error))?;
     if let Err(error) = cri.reopen_container_log(id).await {
-        // The runtime goes on writing to the old file: it must keep its name.
+        // The runtime is still writing to the old file, so its name is restored.
         std::fs::rename(&aside, path).map_err(|error| Error::io("move back", path, error))?;
         return Err(error);
     }
     Ok(())
 }
 
-/// What was put aside of a log.
+/// The rotated files of a log.
 pub(crate) fn set_aside(path: &Path) -> Vec<PathBuf> {
     let (Some(dir), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
         return Vec::new();

@@ -1,6 +1,8 @@
 //! Reads and writes the cgroup filesystem.
 
 use crate::error::{Error, Result};
+use nix::sys::signal::{self, Signal};
+use nix::unistd::Pid;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -34,6 +36,17 @@ pub(super) fn set_limit(path: &Path, limit: Option<i64>) -> Result<()> {
     limit.map_or(Ok(()), |limit| set(path, &limit.to_string()))
 }
 
+/// Sends SIGKILL to the processes of a cgroup and its descendants.
+pub(super) fn kill(path: &Path) {
+    // A process of another PID namespace is listed as 0, which `kill` would take for the kubelet's own process group.
+    for pid in read(&path.join("cgroup.procs")).lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0) {
+        tracing::info!(pid, cgroup = %path.display(), "killing a process that the runtime left behind");
+        // If the process survives, removing the cgroup reports it.
+        let _ = signal::kill(Pid::from_raw(pid), Signal::SIGKILL);
+    }
+    child_names(path).into_iter().for_each(|child| kill(&path.join(child)));
+}
+
 /// Removes a cgroup and its descendants.
 pub(super) fn remove(path: &Path) -> Result<()> {
     for child in child_names(path) {
@@ -49,4 +62,20 @@ pub(super) fn child_names(path: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(path) else { return Vec::new() };
     let dirs = entries.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     dirs.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::process::ExitStatusExt as _;
+
+    #[test]
+    fn processes_of_nested_cgroups_are_killed() {
+        let pod = tempfile::tempdir().unwrap();
+        let mut process = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        fs::create_dir(pod.path().join("container")).unwrap();
+        fs::write(pod.path().join("container/cgroup.procs"), format!("0\n{}\n", process.id())).unwrap();
+        kill(pod.path());
+        assert_eq!(process.wait().unwrap().signal(), Some(Signal::SIGKILL as i32));
+    }
 }

@@ -47,6 +47,8 @@ trait Hierarchy: Send + Sync {
     /// Creates the cgroup and its parents, unless they exist.
     fn create(&self, path: &Path) -> Result<()>;
     fn apply(&self, path: &Path, limits: &Limits) -> Result<()>;
+    /// Kills the processes of the cgroup and its descendants.
+    fn kill(&self, path: &Path);
     fn remove(&self, path: &Path) -> Result<()>;
     fn exists(&self, path: &Path) -> bool;
     fn children(&self, path: &Path) -> Vec<String>;
@@ -172,7 +174,12 @@ impl Cgroups {
 
     /// Removes the cgroup of a Pod that has stopped.
     pub fn remove(&self, pod: &Pod) -> Result<()> {
-        self.hierarchy.remove(&self.driver.actual_path(&self.path(pod)))
+        let path = self.driver.actual_path(&self.path(pod));
+        self.hierarchy.remove(&path).or_else(|_| {
+            // A container start that was cancelled can leave a `runc init` behind, unknown to the runtime.
+            self.hierarchy.kill(&path);
+            self.hierarchy.remove(&path)
+        })
     }
 
     /// Sets the CPU weight of the Burstable class to the sum of its Pods' requests.

@@ -64,6 +64,10 @@ impl Hierarchy for Slices {
         self.files.apply(path, limits)
     }
 
+    fn kill(&self, path: &Path) {
+        self.files.kill(path);
+    }
+
     fn remove(&self, path: &Path) -> Result<()> {
         if self.exists(path)
             && let Err(error) = call("StopUnit", "ss", &[unit(path), "replace"], None, &[])

@@ -114,6 +114,10 @@ impl Hierarchy for Split {
         Ok(())
     }
 
+    fn kill(&self, path: &Path) {
+        self.mounts.iter().for_each(|mount| files::kill(&mount.path(path)));
+    }
+
     fn remove(&self, path: &Path) -> Result<()> {
         let removed: Vec<Result<()>> = self.mounts.iter().map(|mount| files::remove(&mount.path(path))).collect();
         removed.into_iter().collect()

@@ -54,6 +54,10 @@ impl Hierarchy for Unified {
         files::set_limit(&dir.join("pids.max"), limits.pids)
     }
 
+    fn kill(&self, path: &Path) {
+        files::kill(&full(path));
+    }
+
     fn remove(&self, path: &Path) -> Result<()> {
         files::remove(&full(path))
     }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use trireme_proto::pluginregistration::registration_client::RegistrationClient;
 use trireme_proto::pluginregistration::{InfoRequest, PluginInfo, RegistrationStatus};
 use trireme_service::actor::{self, Address, Limits};
+use trireme_service::backoff::exponential;
 
 const SCAN_PERIOD: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,7 +96,7 @@ impl Registry {
             }
             Err(error) => {
                 tracing::warn!(%error, socket = %path.display(), "failed to register plugin");
-                let backoff = SCAN_PERIOD.saturating_mul(2_u32.saturating_pow(socket.failures)).min(LONGEST_RETRY);
+                let backoff = exponential(SCAN_PERIOD, LONGEST_RETRY, socket.failures);
                 socket.failures += 1;
                 State::Due(Instant::now() + backoff)
             }

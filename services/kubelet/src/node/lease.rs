@@ -8,6 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 use trireme_client::context::untraced;
+use trireme_service::Backoff;
 
 /// Renews the Lease four times within its duration, until cancelled. Pods keep running if that fails.
 pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
@@ -17,7 +18,7 @@ pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
     let mut last: Option<Lease> = None;
     loop {
         ticks.tick().await;
-        let mut pause = Duration::from_millis(100);
+        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(7));
         // A period has time for several attempts.
         let deadline = tokio::time::Instant::now() + period;
         loop {
@@ -29,11 +30,11 @@ pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
                 }
                 Err(error) => tracing::info!(%error, "failed to renew the node's Lease"),
             }
-            if tokio::time::Instant::now() + pause > deadline {
+            let delay = backoff.wait();
+            if tokio::time::Instant::now() + delay > deadline {
                 break;
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_secs(7));
+            tokio::time::sleep(delay).await;
         }
     }
 }

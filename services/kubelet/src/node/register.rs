@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use trireme_client::context::untraced;
+use trireme_service::Backoff;
 
 /// The task that maintains the Node, with the inputs of its status.
 pub struct Registration {
@@ -48,7 +49,7 @@ impl Registration {
         self.events.node(false, "Starting", "Starting kubelet.".to_owned());
         let mut last: Option<(NodeStatus, Instant)> = None;
         let mut registered = false;
-        let mut pause = Duration::from_millis(100);
+        let mut backoff = Backoff::new(Duration::from_millis(100), self.config.status_frequency);
         // Waiting briefly for the runtime's first status avoids registering as NotReady.
         let first = self.runtime.wait_for(|condition| condition.runtime.is_ok() && condition.network.is_ok());
         if tokio::time::timeout(Duration::from_millis(300), first).await.is_err() {
@@ -60,8 +61,7 @@ impl Registration {
                 Ok(known) => known,
                 Err(error) => {
                     tracing::info!(%error, "failed to get the Node");
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(self.config.status_frequency);
+                    tokio::time::sleep(backoff.wait()).await;
                     continue;
                 }
             };
@@ -94,7 +94,7 @@ impl Registration {
             match outcome {
                 Ok(written) => {
                     registered = true;
-                    pause = Duration::from_millis(100);
+                    backoff.reset();
                     if written {
                         self.record_transitions(&previous, &status);
                         last = Some((status, Instant::now()));
@@ -103,8 +103,7 @@ impl Registration {
                 Err(error) => {
                     tracing::info!(%error, "failed to update the Node's status");
                     registered &= !error.is_not_found();
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(self.config.status_frequency);
+                    tokio::time::sleep(backoff.wait()).await;
                     continue;
                 }
             }

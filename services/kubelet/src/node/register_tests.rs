@@ -144,7 +144,7 @@ async fn a_restart_is_no_transition() {
     fixture.stays_quiet().await;
 }
 
-/// As the node life cycle controller leaves the node of a kubelet that was silent for a while.
+/// The node lifecycle controller overwrites the conditions of a kubelet that has missed its heartbeats.
 #[tokio::test]
 async fn conditions_overwritten_by_others_are_corrected() {
     let mut fixture = Fixture::new(&[]);

@@ -1,7 +1,7 @@
 use super::*;
 use std::sync::Mutex;
 
-/// Answers as it is told.
+/// A probe that returns scripted results.
 struct Script(Arc<Mutex<std::vec::IntoIter<Result<(), Failure>>>>);
 
 #[async_trait]
@@ -23,7 +23,7 @@ impl Events for Told {
     fn node(&self, _: bool, _: &'static str, _: String) {}
 }
 
-/// What a probe reports, and the events, for a script of answers: `+` yes, `-` no, `?` nobody could ask.
+/// The reported results and events for a script of attempts: `+` is a success, `-` a failure and `?` an error.
 async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>, Vec<String>) {
     let answers: Vec<_> = script
         .chars()
@@ -63,7 +63,7 @@ async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>
 #[tokio::test]
 async fn a_probe_that_could_not_run_has_no_result() {
     for kind in [Kind::Liveness, Kind::Readiness, Kind::Startup] {
-        // Each look takes three attempts; none of five looks told anything.
+        // Each period makes three attempts, and none of the five periods has a result.
         let (reported, told) = watched(kind, 1, &"???".repeat(5)).await;
         assert!(reported.is_empty(), "{kind:?}");
         let unknown = format!("{} probe errored and resulted in unknown state: the runtime is away", kind.title());
@@ -75,7 +75,7 @@ async fn a_probe_that_could_not_run_has_no_result() {
 async fn an_error_keeps_the_previous_result() {
     let (reported, _) = watched(Kind::Readiness, 1, "+??????").await;
     assert_eq!(reported, [true]);
-    // Neither does it end a run of failures, nor is it one of them.
+    // An error neither resets the count of consecutive failures nor adds to it.
     let (reported, _) = watched(Kind::Liveness, 3, "-???-???").await;
     assert!(reported.is_empty());
     let (reported, _) = watched(Kind::Liveness, 3, "-???-???-").await;

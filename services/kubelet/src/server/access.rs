@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use trireme_service::access::Answer;
 
-    /// An API server that gives no answer.
+    /// An API server that is unavailable.
     struct Away;
 
     impl Reviews for Away {

@@ -109,7 +109,7 @@ async fn carry(client: &mut Client, frames: Frames, mut streams: Streams, opened
     }
 }
 
-/// How it ended.
+/// How the session ended.
 enum Ended {
     /// The client disconnected.
     Gone,

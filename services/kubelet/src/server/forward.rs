@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 
 const BUFFER: usize = 32 << 10;
-/// Two channels a port, and a channel is a byte.
+/// Each port takes two channels, and a channel number is one byte.
 const PORTS: usize = 100;
 
 /// Tunnels SPDY through a WebSocket without parsing it.
@@ -50,7 +50,7 @@ async fn tunnel_down(mut read: ReadHalf<Wire>, mut session: Session) {
     }
 }
 
-/// Two channels a port, data and error; each begins with the port's number.
+/// Relays two channels per port, data and error. Each begins with the port number.
 pub(super) async fn channels(
     mut session: Session,
     messages: AggregatedMessageStream,

@@ -165,16 +165,27 @@ fn parse(line: &[u8]) -> Option<Line<'_>> {
 struct Writer {
     options: Options,
     left: u64,
+    /// Without `follow`, lines that the container appends during the read must not lengthen the requested tail.
+    lines_left: u64,
     at_line_start: bool,
     out: Vec<u8>,
 }
 
 impl Writer {
     fn new(options: Options) -> Self {
-        Self { left: options.limit.unwrap_or(u64::MAX), options, at_line_start: true, out: Vec::new() }
+        let lines_left = options.tail.filter(|_| !options.follow).unwrap_or(u64::MAX);
+        Self { left: options.limit.unwrap_or(u64::MAX), lines_left, options, at_line_start: true, out: Vec::new() }
+    }
+
+    fn is_done(&self) -> bool {
+        self.left == 0 || self.lines_left == 0
     }
 
     fn push(&mut self, raw: &[u8]) {
+        if self.is_done() {
+            return;
+        }
+        self.lines_left -= 1;
         let Some(line) = parse(raw) else { return };
         if self.options.stream.is_some_and(|stream| stream != line.stream) {
             return;
@@ -222,7 +233,7 @@ pub fn stream(cri: Cri, window: Window, options: Options) -> impl Stream<Item = 
                 if writer.out.len() >= CHUNK {
                     yield writer.take();
                 }
-                if writer.left == 0 {
+                if writer.is_done() {
                     break;
                 }
                 continue;
@@ -355,6 +366,13 @@ mod tests {
         assert_eq!(written(Options { limit: Some(6), ..Options::default() }), "one\ntw");
         let since = Some("2026-01-01T00:00:02Z".parse().unwrap());
         assert_eq!(written(Options { since, ..Options::default() }), "two\nthree x\n");
+    }
+
+    #[test]
+    fn lines_appended_during_the_read_do_not_lengthen_a_tail() {
+        assert_eq!(written(Options { tail: Some(1), ..Options::default() }), "one\n");
+        assert_eq!(written(Options { tail: Some(0), ..Options::default() }), "");
+        assert_eq!(written(Options { tail: Some(1), follow: true, ..Options::default() }), "one\ntwo\nthree x\n");
     }
 
     #[test]

@@ -69,7 +69,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads a head from a connection.
+    /// Reads an HTTP head from a connection.
     async fn head(stream: &mut TcpStream) -> String {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -78,7 +78,7 @@ mod tests {
         String::from_utf8(head).unwrap()
     }
 
-    /// A runtime that takes one connection: what it was asked, and the connection after this answer.
+    /// A fake runtime that accepts one connection and sends `response`. Returns the request head and the connection.
     async fn runtime(listener: TcpListener, response: &str) -> (String, TcpStream) {
         let (mut stream, _) = listener.accept().await.unwrap();
         let asked = head(&mut stream).await;
@@ -119,7 +119,8 @@ mod tests {
         System::new().block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("http://{}/exec/token", listener.local_addr().unwrap());
-            // Without TLS nobody sees what is SPDY: the client asks for a WebSocket, and what passes is the same.
+            // SPDY upgrades are not detected without TLS, so the client requests a WebSocket. The relayed bytes are the
+            // same.
             let handler = async |url: web::Data<String>, http: HttpRequest, body: web::Payload| {
                 crate::server::remote::pass(&http, body, &url).await
             };
@@ -155,7 +156,7 @@ mod tests {
             runtime.write_all(output).await.unwrap();
             client.read_exact(&mut read).await.unwrap();
             assert_eq!(&read, output);
-            // Whoever ends, ends both.
+            // Closing either side closes the other.
             drop(client);
             assert_eq!(runtime.read(&mut read).await.unwrap(), 0);
             handle.stop(false).await;

@@ -50,7 +50,7 @@ pub(super) struct Frames {
 }
 
 impl Frames {
-    /// The next frame; none at the end.
+    /// The next frame, or `None` at the end of the connection.
     pub(super) async fn next(&mut self) -> std::io::Result<Option<Frame>> {
         loop {
             if let Some(frame) = parse(&mut self.buffer) {
@@ -174,7 +174,7 @@ impl Streams {
 
     /// Ends the connection.
     pub(super) async fn close(&mut self) {
-        // Nothing is lost when it is closed already.
+        // The connection may be closed already.
         let _ = self.write.shutdown().await;
     }
 }

@@ -25,7 +25,7 @@ pub(super) enum Input {
     End {
         channel: u8,
     },
-    /// The other side is done.
+    /// The peer has closed the connection.
     Closed,
     Nothing,
 }

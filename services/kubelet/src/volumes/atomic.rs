@@ -1,8 +1,8 @@
-//! Files that change all at once.
+//! Atomic updates of a volume's files.
 //!
-//! A reader in the container sees either the old set of files or the new one, never a mixture: the files lie in a
-//! folder named after the time, `..data` is a link to it, and what the Pod names are links through `..data`. Whose the
-//! files are and who may read them is settled before the link is turned, so that no reader sees them otherwise.
+//! A reader in the container sees either the old set of files or the new one, never a mixture. The files are in a
+//! timestamped directory, `..data` is a symlink to it, and the paths that the Pod specifies are symlinks through
+//! `..data`. Ownership and modes are set before the symlink is swapped, so readers see only the final ones.
 
 use super::payload::{File, Payload};
 use super::{nested, ownership};
@@ -17,10 +17,10 @@ use std::path::{Component, Path, PathBuf};
 const DATA: &str = "..data";
 const DATA_NEW: &str = "..data_tmp";
 
-/// Folders may be walked through by whoever the container runs as, whatever the umask is.
+/// Directories must be traversable by any container user, regardless of the umask.
 const FOLDER: u32 = 0o755;
 
-/// Makes the folder hold just these files, for `group` too if there is one; says whether anything changed.
+/// Makes `target` contain exactly these files, readable by `group` if it is set. Returns whether anything changed.
 pub(super) fn write(target: &Path, payload: &Payload, group: Option<u32>) -> Result<bool> {
     for path in payload.keys() {
         check(path)?;
@@ -32,7 +32,7 @@ pub(super) fn write(target: &Path, payload: &Payload, group: Option<u32>) -> Res
     let fresh = OsString::from(k8s_openapi::jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%N").to_string());
     let files = target.join(&fresh);
     if let Err(error) = fill(&files, payload).and_then(|()| ownership::give_to_group(&files, group, true)) {
-        // The next try has a folder of its own: none of those that failed may fill the disk.
+        // Each attempt uses a new directory, so failed ones must be removed or they would fill the disk.
         let _ = remove(&files);
         return Err(error);
     }
@@ -67,7 +67,7 @@ pub(super) fn is_written(target: &Path) -> bool {
     entries.flatten().all(|entry| fs::symlink_metadata(target.join(entry.file_name())).is_ok())
 }
 
-/// Paths of a payload come from users: none may lead out of the volume.
+/// Validates a payload path. Paths come from users and must not escape the volume.
 fn check(path: &str) -> Result<()> {
     let as_path = Path::new(path);
     let plain = as_path.components().all(|part| matches!(part, Component::Normal(_)));
@@ -94,7 +94,8 @@ fn links_exist(target: &Path, payload: &Payload) -> bool {
     first_parts(payload).iter().all(|part| fs::symlink_metadata(target.join(part)).is_ok())
 }
 
-/// Does it hold these files and no others, as they are to be? Upstream's writer looks at their contents only.
+/// Whether `dir` has exactly these files, with the right contents, modes and owners. Upstream's writer compares only
+/// contents.
 fn holds(dir: &Path, payload: &Payload, group: Option<u32>) -> bool {
     let mut found = 0;
     let mut pending = vec![PathBuf::new()];
@@ -151,8 +152,8 @@ fn make_dir(dir: &Path) -> Result<()> {
         .map_err(|error| Error::io("change the mode of", dir, error))
 }
 
-/// Writes a file that nobody can read before its time: it is made with its mode (less the umask), then given to its
-/// owner, and only then has all of its mode.
+/// Writes a file that is never more accessible than its mode allows: it is created with its mode (less the umask), then
+/// chowned, and only then gets its full mode.
 fn put(path: &Path, File { data, mode, owner }: &File) -> Result<()> {
     let mut options = fs::OpenOptions::new();
     let mut file = options
@@ -204,7 +205,7 @@ mod tests {
         assert!(!change(0o400, Some(4711)));
         assert!(change(0o600, Some(4712)));
         assert_eq!(look(&dir.path().join("top")), (0o640, 4712));
-        // Whatever made it otherwise, it is mended.
+        // A mode that was changed externally is repaired.
         fs::set_permissions(dir.path().join("top"), fs::Permissions::from_mode(0o666)).unwrap();
         assert!(change(0o600, Some(4712)));
         assert_eq!(look(&dir.path().join("top")), (0o640, 4712));
@@ -240,7 +241,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         write(dir.path(), &payload(0o644), None).unwrap();
         let file = || File { data: Vec::new(), mode: 0o644, owner: None };
-        // A file where a folder is to be.
+        // The same path is needed as both a file and a directory.
         let impossible: Payload = [("a".to_owned(), file()), ("a/b".to_owned(), file())].into();
         write(dir.path(), &impossible, None).unwrap_err();
         assert_eq!(fs::read_to_string(dir.path().join("top")).unwrap(), "1");

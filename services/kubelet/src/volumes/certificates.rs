@@ -1,4 +1,5 @@
-//! Certificates of Pods: a key that is made here, and what a signer makes of it. Both are renewed before they end.
+//! Pod certificates: the kubelet generates a key, and a signer issues its certificate. Both are renewed before they
+//! expire.
 
 use super::trust;
 use crate::api::Objects;
@@ -14,12 +15,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 use trireme_machinery::pem;
 
-/// How long a Pod that has no certificate yet waits for its signer before it is looked at anew.
+/// How long one attempt waits for the signer while the Pod has no certificate yet.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A request that is not found for so long was deleted, and another one is made.
+/// A request that is not found this long after its creation is considered deleted, and a new one is created.
 const GONE_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
-/// The place of a projection: the volume, and the source in it.
+/// Identifies a projection by its volume name and source index.
 pub(super) type Place = (String, usize);
 
 /// The certificates of one volume, cached between refreshes.
@@ -32,11 +33,11 @@ pub(super) struct Certificates {
 struct Held {
     credential: Option<Credential>,
     asked: Option<Asked>,
-    /// What the signer said instead of signing. That is for good.
+    /// Why the signer denied or failed the request. This is permanent.
     refusal: Option<String>,
 }
 
-/// A key and the certificates for it, PEM.
+/// A private key and its certificate chain, as PEM.
 #[derive(Clone)]
 pub(super) struct Credential {
     pub(super) key: String,
@@ -44,7 +45,7 @@ pub(super) struct Credential {
     renew: Timestamp,
 }
 
-/// A request that waits for its signer.
+/// A pending PodCertificateRequest.
 struct Asked {
     key: String,
     name: String,
@@ -52,21 +53,21 @@ struct Asked {
 }
 
 impl std::fmt::Debug for Credential {
-    /// Not the key.
+    /// Omits the private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credential").field("renew", &self.renew).finish_non_exhaustive()
     }
 }
 
 impl std::fmt::Debug for Asked {
-    /// The same.
+    /// Omits the private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Asked").field("name", &self.name).field("at", &self.at).finish_non_exhaustive()
     }
 }
 
 impl Certificates {
-    /// Key and certificates of a projection; when new ones can't be had yet, the old ones.
+    /// The key and certificates of a projection. The old ones are returned until new ones are issued.
     pub(super) async fn get(
         &mut self,
         pod: &Pod,
@@ -85,7 +86,7 @@ impl Certificates {
         }
     }
 
-    /// When the next certificate is due, or its signer's answer.
+    /// When the next certificate is due for renewal, or a pending request is due to be checked.
     pub(super) fn next_renewal(&self) -> Option<Timestamp> {
         let waiting = self.held.values().filter(|held| held.refusal.is_none());
         waiting.filter_map(|held| held.asked.as_ref().map(|a| a.at).or(held.credential.as_ref().map(|c| c.renew))).min()
@@ -93,7 +94,7 @@ impl Certificates {
 }
 
 impl Held {
-    /// Takes the signer's answer, and asks for what is due.
+    /// Requests a certificate if one is due, and processes the signer's response.
     async fn advance(&mut self, pod: &Pod, projection: &PodCertificateProjection, objects: &dyn Objects) -> Result<()> {
         let now = Timestamp::now();
         let is_due = self.credential.as_ref().is_none_or(|credential| credential.renew <= now);
@@ -121,7 +122,7 @@ impl Held {
     }
 }
 
-/// What a signer said; None if nothing yet.
+/// The signer's response, or `None` while the request is pending.
 fn verdict(request: &PodCertificateRequest, key: &str) -> Option<Result<Credential, String>> {
     let status = request.status.as_ref()?;
     for condition in status.conditions.iter().flatten() {
@@ -181,13 +182,13 @@ fn key(kind: &str) -> Result<KeyPair> {
         "ECDSAP256" => &rcgen::PKCS_ECDSA_P256_SHA256,
         "ECDSAP384" => &rcgen::PKCS_ECDSA_P384_SHA384,
         "ED25519" => &rcgen::PKCS_ED25519,
-        // The house's cryptography signs with keys of the other types, and does not make them.
+        // Trireme's crypto provider can sign with the other key types, but cannot generate them.
         other => return Err(Error::Pod(format!("this kubelet does not make keys of type {other}"))),
     };
     KeyPair::generate_for(algorithm).map_err(|error| Error::Pod(format!("while generating keypair: {error}")))
 }
 
-/// A request for a certificate (PKCS#10) that shows the key and asks for nothing: the signer reads all else in the object.
+/// A stub PKCS#10 request that carries only the key. The signer reads everything else from the API object.
 fn proof(key: &KeyPair) -> Result<Vec<u8>> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();

@@ -1,4 +1,4 @@
-//! What the containers of a Pod prove their identity with.
+//! The credentials with which a Pod's containers authenticate.
 
 use super::certificates::Certificates;
 use super::token::Tokens;
@@ -14,12 +14,13 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Fetches the tokens that the volumes of a Pod need, side by side. What can't be had is told when a volume needs it.
+    /// Prefetches the tokens for a Pod's volumes concurrently. Errors are reported later, when a volume needs the
+    /// token.
     pub async fn fetch(&mut self, pod: &Pod, objects: &dyn Objects) {
         self.tokens.fetch(pod, objects).await;
     }
 
-    /// When the next of them is due.
+    /// When the next token or certificate is due for renewal.
     pub fn next_renewal(&self) -> Option<Timestamp> {
         self.tokens.next_renewal().into_iter().chain(self.certificates.next_renewal()).min()
     }

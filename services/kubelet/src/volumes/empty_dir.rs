@@ -1,4 +1,4 @@
-//! Folders that live as long as the Pod.
+//! Directories that share the Pod's lifetime.
 
 use super::{ownership, tmpfs};
 use crate::error::{Error, Result};
@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use trireme_machinery::quantity::Quantity;
 
-/// Makes it stand. What is in one that stands is the Pod's, and so are its modes.
+/// Sets up the volume. The contents and modes of an existing one belong to the Pod and are left unchanged.
 pub(super) fn set_up(path: &Path, pod: &Pod, source: &EmptyDirVolumeSource, around: &Surroundings) -> Result<()> {
     let group = ownership::fs_group(pod)?;
     match source.medium.as_deref().unwrap_or_default() {
@@ -22,13 +22,13 @@ pub(super) fn set_up(path: &Path, pod: &Pod, source: &EmptyDirVolumeSource, arou
     }
 }
 
-/// It has its name only once everybody may use it: a kubelet that ends half-way leaves nothing that looks finished.
+/// Renames the directory into place only after its permissions are set, so an interrupted setup never looks complete.
 fn make(path: &Path, group: Option<u32>) -> Result<()> {
     if path.exists() {
         return Ok(());
     }
     let mut fresh = OsString::from(path);
-    // No volume has a name with a dot.
+    // Volume names cannot contain a dot.
     fresh.push(".new");
     let fresh = Path::new(&fresh);
     std::fs::create_dir_all(fresh).map_err(|error| Error::io("create", fresh, error))?;
@@ -37,8 +37,7 @@ fn make(path: &Path, group: Option<u32>) -> Result<()> {
     std::fs::rename(fresh, path).map_err(|error| Error::io("rename", fresh, error))
 }
 
-/// Bytes of memory that it may take: what the Pod may use in all, or what the node has for Pods, unless it asks for
-/// less.
+/// The size of the tmpfs in bytes: the lowest of the node's allocatable memory, the Pod's memory limit and `sizeLimit`.
 fn size(pod: &Pod, source: &EmptyDirVolumeSource, around: &Surroundings) -> Option<i64> {
     let asked = source.size_limit.as_ref().and_then(|limit| Quantity::parse(&limit.0).ok());
     let all = [Some(around.node_memory), resources::pod_limits(pod).memory, asked.map(|limit| limit.value())];

@@ -1,4 +1,4 @@
-//! Trust bundles and certificates, from an API server that is played here.
+//! Trust bundles and certificates, against a fake API server.
 
 use super::certificates::{Certificates, Credential};
 use super::trust;
@@ -20,7 +20,7 @@ struct Fake {
 }
 
 impl Fake {
-    /// Answers the newest request.
+    /// Sets the status of the newest request.
     fn answer(&self, status: Value) {
         let mut requests = self.requests.lock().unwrap();
         requests.last_mut().unwrap().status = Some(serde_json::from_value(status).unwrap());
@@ -63,7 +63,7 @@ impl Objects for Fake {
     }
 }
 
-/// PEM of what passes for certificates.
+/// Fake certificates as PEM.
 fn pem(contents: &[u8]) -> String {
     contents.iter().map(|byte| trust::certificate(vec![*byte]).encode()).collect()
 }
@@ -157,7 +157,7 @@ async fn a_certificate_is_asked_for_once_and_renewed_in_time() {
     assert_eq!(first.chain, pem(&[1, 2]), "without what is between");
     assert!(first.key.starts_with("-----BEGIN PRIVATE KEY-----\n"));
 
-    // It is to be renewed already: the old one serves until there is a new one.
+    // Renewal is already due, but the old certificate is used until a new one is issued.
     assert_eq!(world.get().await.unwrap().key, first.key);
     assert_eq!(world.fake.asked(), 2);
     world.issue(&[3], SignedDuration::from_hours(1));

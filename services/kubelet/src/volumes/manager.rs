@@ -105,6 +105,11 @@ impl VolumeManager {
         self.address.send(ListMounted).await.map_err(unavailable)
     }
 
+    #[cfg(test)]
+    pub(super) async fn inject_panic(&self) {
+        self.address.inject_panic().await;
+    }
+
     async fn want(&self, pod: &Arc<Pod>) -> Result<watch::Receiver<Progress>> {
         self.address.send(Want { pod: pod.clone(), span: tracing::Span::current() }).await.map_err(unavailable)
     }

@@ -183,6 +183,24 @@ fn read(path: impl AsRef<Path>) -> String {
 }
 
 #[tokio::test]
+async fn volumes_converge_after_a_panic() {
+    let fixture = Fixture::new();
+    let manager = fixture.start();
+    let pod = pod("u", json!({"volumes": [{"name": "scratch", "emptyDir": {}}]}));
+    let scratch = fixture.mounts(&pod, &mount(&manager, &pod).await).unwrap().remove(0);
+    fs::write(scratch.join("data"), "rows").unwrap();
+
+    manager.inject_panic().await;
+    assert_eq!(fixture.mounts(&pod, &mount(&manager, &pod).await).unwrap(), [scratch.as_path()]);
+    assert_eq!(read(scratch.join("data")), "rows");
+
+    // A Pod that the new actor was never told about is still cleaned up.
+    manager.inject_panic().await;
+    manager.tear_down("u").await.unwrap();
+    assert!(!scratch.exists());
+}
+
+#[tokio::test]
 async fn each_volume_succeeds_or_fails_alone() {
     let fixture = Fixture::new();
     let manager = fixture.start();

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-/// A kubelet's folder, and beside it whatever else a node has.
+/// A fake node: the kubelet's directory, with other host directories beside it.
 struct Node {
     dir: tempfile::TempDir,
 }
@@ -151,7 +151,7 @@ fn a_file_that_was_renamed_keeps_its_content() {
     assert_eq!(read(volume.join("app.log.1")), "old");
     assert_eq!(read(place.clone()), "new");
     assert_eq!(mounts_at(&place), 1);
-    // Now it is a folder, and then a file again.
+    // The path becomes a directory, and then a file again.
     fs::remove_file(volume.join("app.log")).unwrap();
     fs::write(node.folder("volume/app.log").join("f"), "within").unwrap();
     subpath::prepare(&volume, "app.log", &place).unwrap();
@@ -177,7 +177,7 @@ fn a_sub_path_may_be_a_socket_or_a_pipe() {
         let ino = |path: &Path| fs::symlink_metadata(path).unwrap().ino();
         assert_eq!((ino(&place), mounts_at(&place)), (ino(&volume.join(name)), 1));
     }
-    // Another pipe by the same name: nobody waits for its other end.
+    // A new FIFO with the same name must not block waiting for its other end.
     fs::rename(volume.join("pipe"), volume.join("old")).unwrap();
     nix::unistd::mkfifo(&volume.join("pipe"), Mode::S_IRWXU).unwrap();
     subpath::prepare(&volume, "pipe", &node.path("place/pipe")).unwrap();

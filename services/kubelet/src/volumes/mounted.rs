@@ -1,17 +1,17 @@
-//! What is mounted on the node at and below a folder.
+//! The node's mounts at and below a directory.
 
 use crate::error::{Error, Result};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags};
 use std::path::{Path, PathBuf};
 
-/// Looks again this often: what is unmounted may have hidden something, or taken its peers with it.
+/// The maximum number of unmount passes. An unmount may reveal a hidden mount, or also remove its peers.
 const ROUNDS: u32 = 10;
 
-/// Unmounts all that is mounted at or below `dir`, deepest first. Fails while anything is left there.
+/// Unmounts everything at or below `dir`, deepest first. Fails if any mount remains.
 ///
-/// What is unmounted here must stay where it came from. A bind mount shares what is mounted below it with its source:
-/// unless the two are parted first, the node's own mounts there would go too.
+/// The unmounts must not propagate. A bind mount shares its submounts with its source, so unless it is made private
+/// first, the node's own mounts there would be unmounted too.
 pub(super) fn unmount_below(dir: &Path) -> Result<()> {
     let dir = canonical(dir)?;
     let mut last = Errno::EBUSY;
@@ -21,7 +21,7 @@ pub(super) fn unmount_below(dir: &Path) -> Result<()> {
             return Ok(());
         }
         for point in &below {
-            // One that is hidden by another can't be reached; a later round finds it.
+            // A mount that is hidden by another is unreachable until a later pass.
             let _ = nix::mount::mount(None::<&str>, point, None::<&str>, MsFlags::MS_PRIVATE, None::<&str>);
         }
         below.sort_by_key(|point| std::cmp::Reverse(point.components().count()));
@@ -37,7 +37,7 @@ pub(super) fn unmount_below(dir: &Path) -> Result<()> {
     }
 }
 
-/// Is something mounted just there?
+/// Whether `path` is a mount point.
 pub(super) fn is_mount(path: &Path) -> Result<bool> {
     Ok(mount_points()?.contains(&canonical(path)?))
 }
@@ -46,7 +46,7 @@ fn below(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(mount_points()?.into_iter().filter(|point| point.starts_with(dir)).collect())
 }
 
-/// As the kernel names it. The last part is not followed: it may be a mount whose file system answers no more.
+/// The path as the kernel reports it. The last component is not resolved, since it may be an unresponsive mount.
 fn canonical(path: &Path) -> Result<PathBuf> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(path.to_owned()) };
     let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
@@ -56,7 +56,7 @@ fn canonical(path: &Path) -> Result<PathBuf> {
 
 fn mount_points() -> Result<Vec<PathBuf>> {
     let file = Path::new("/proc/self/mountinfo");
-    // Not as text: whoever mounts chooses the name.
+    // Read as bytes, since mount points need not be valid UTF-8.
     let all = std::fs::read(file).map_err(|error| Error::io("read", file, error))?;
     Ok(all
         .split(|byte| *byte == b'\n')
@@ -65,7 +65,7 @@ fn mount_points() -> Result<Vec<PathBuf>> {
         .collect())
 }
 
-/// mountinfo writes blanks and the like as octal.
+/// Decodes the octal escapes that mountinfo uses for spaces and similar characters.
 fn unescape(point: &[u8]) -> PathBuf {
     let mut bytes = Vec::with_capacity(point.len());
     let mut rest = point;

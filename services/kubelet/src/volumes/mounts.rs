@@ -79,7 +79,7 @@ impl VolumeRoot {
             subpath::prepare(&volume.path, &sub, &place.join(index.to_string())).map_err(|error| match error {
                 Error::Pod(_) => error,
                 other => {
-                    // What is on the node is none of the user's business.
+                    // The error has details of the node, which must not be exposed to the user.
                     tracing::warn!(error = %other, "subPath");
                     Error::Pod(format!(
                         "failed to prepare subPath for volumeMount \"{}\" of container \"{}\"",

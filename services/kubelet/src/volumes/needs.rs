@@ -1,4 +1,4 @@
-//! What volumes a Pod has to have, and what of the API they are made of.
+//! The volumes that a Pod needs, and the API objects that they refer to.
 
 use crate::api::Objects;
 use crate::pod::view::{self, spec};
@@ -34,12 +34,12 @@ fn projections(pod: &Pod) -> impl Iterator<Item = &VolumeProjection> {
     projected.flat_map(|source| source.sources.iter().flatten())
 }
 
-/// Tokens of service accounts.
+/// The Pod's service account token projections.
 pub(super) fn tokens(pod: &Pod) -> impl Iterator<Item = &ServiceAccountTokenProjection> {
     projections(pod).filter_map(|part| part.service_account_token.as_ref())
 }
 
-/// Has the ConfigMaps and Secrets of the volumes at hand. What can't be had is told when a volume needs it.
+/// Prefetches the volumes' ConfigMaps and Secrets. Errors are reported later, when a volume needs the object.
 pub async fn warm(pod: &Pod, objects: &dyn Objects) {
     let maps: BTreeSet<&str> = volumes(pod)
         .filter_map(|volume| Some(volume.config_map.as_ref()?.name.as_str()))

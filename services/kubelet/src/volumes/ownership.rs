@@ -38,7 +38,7 @@ impl FsGroup {
     }
 }
 
-/// The folder itself may be used by whoever the container runs as. What a group was given of it stays.
+/// Makes the directory itself accessible to any container user. Its group and setgid bit are preserved.
 pub(super) fn open_to_all(path: &Path) -> Result<()> {
     let mode = fs::metadata(path).map_err(|error| Error::io("look at", path, error))?.mode();
     if mode & 0o777 == 0o777 {
@@ -48,7 +48,7 @@ pub(super) fn open_to_all(path: &Path) -> Result<()> {
         .map_err(|error| Error::io("change the mode of", path, error))
 }
 
-/// The mode of a file that a group may read besides.
+/// The mode of a file, with read access for `group` if it is set.
 pub(super) fn with_group(mode: u32, group: Option<u32>) -> u32 {
     if group.is_some() { mode | 0o440 } else { mode }
 }

@@ -1,4 +1,4 @@
-//! What files a volume holds.
+//! The files that a volume contains.
 
 use super::certificates::Credential;
 use super::credentials::Credentials;
@@ -31,7 +31,7 @@ pub(super) struct Sources<'a> {
     pub(super) pod: &'a Pod,
     pub(super) around: &'a Surroundings,
     pub(super) objects: &'a dyn Objects,
-    /// None: tokens and certificates are left out.
+    /// If `None`, tokens and certificates are left out.
     pub(super) credentials: Option<&'a mut Credentials>,
     pub(super) volume: &'a str,
 }
@@ -127,7 +127,7 @@ impl Sources<'_> {
         Ok(Some(self.guarded(token.into_bytes(), mode)))
     }
 
-    /// The key, what a signer certified of it, and both in one, at the paths that are named.
+    /// The key, the certificate chain and the bundle of both, at the specified paths.
     async fn certificate(&mut self, index: usize, source: &PodCertificateProjection, mode: i32) -> Result<Payload> {
         let Some(credentials) = self.credentials.as_deref_mut() else { return Ok(Payload::new()) };
         let place = (self.volume.to_owned(), index);
@@ -141,7 +141,7 @@ impl Sources<'_> {
         Ok(named.map(|(path, text)| (path, self.guarded(text.into_bytes(), mode))).collect())
     }
 
-    /// A file for the user that all containers run as, or for the Pod's group, and else readable by all in the Pod.
+    /// A file restricted to the containers' common user or the Pod's `fsGroup`. Without either, it gets `mode`.
     fn guarded(&self, data: Vec<u8>, mode: i32) -> File {
         let owner = only_user(self.pod);
         let group = spec(self.pod).security_context.as_ref().and_then(|context| context.fs_group);
@@ -150,7 +150,7 @@ impl Sources<'_> {
     }
 }
 
-/// The user that every container of the Pod runs as, if they agree and say so.
+/// The user that all of the Pod's containers run as, if each has the same one specified.
 fn only_user(pod: &Pod) -> Option<u32> {
     let of_pod = spec(pod).security_context.as_ref().and_then(|context| context.run_as_user);
     let mut users = spec(pod)
@@ -176,7 +176,7 @@ fn secret_data(secret: &Secret) -> BTreeMap<&str, Vec<u8>> {
     secret.data.iter().flatten().map(|(key, value)| (key.as_str(), value.0.clone())).collect()
 }
 
-/// All keys, or those that are named, at the paths that are named.
+/// Selects all keys, or only the listed ones at their specified paths.
 fn select(
     data: &BTreeMap<&str, Vec<u8>>,
     items: Option<&[KeyToPath]>,

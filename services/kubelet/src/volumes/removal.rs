@@ -1,7 +1,7 @@
-//! Removing a Pod's folder, and nothing that is only mounted in it.
+//! Removes a Pod's directory without deleting the contents of mounts in it.
 //!
-//! Every folder is entered by way of the one above it, never across a mount and never through a link, so that what
-//! somebody mounts there meanwhile is met with an error and not with its removal.
+//! Each directory is opened relative to its parent, never across a mount or through a symlink. A mount that appears
+//! during the removal therefore causes an error instead of being deleted.
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
@@ -11,11 +11,11 @@ use std::ffi::OsStr;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-/// So deep it goes with an open folder for each step. What lies deeper is lifted up to the top first: how deep that is
-/// is for the Pod to say, how many files may be open is not.
+/// The maximum recursion depth, with one open descriptor per level. Deeper directories are first moved to the top, so
+/// that a Pod's nesting cannot exhaust file descriptors.
 const DEEP: usize = 32;
 
-/// Removes `dir` with all that is in it.
+/// Removes `dir` recursively.
 pub(super) fn remove(dir: &Path) -> nix::Result<()> {
     let (Some(parent), Some(name)) = (dir.parent(), dir.file_name()) else { return Err(Errno::EINVAL) };
     let parent = nix::fcntl::open(parent, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
@@ -50,7 +50,7 @@ fn empty(dir: &OwnedFd, top: &OwnedFd, deep: usize, lifted: &mut u64) -> nix::Re
         let name = name.as_os_str();
         match unlinkat(dir, name, UnlinkatFlags::NoRemoveDir) {
             Ok(()) | Err(Errno::ENOENT) => {}
-            // POSIX has it as EPERM.
+            // POSIX specifies EPERM for a directory.
             Err(Errno::EISDIR | Errno::EPERM) => remove_dir(dir, name, top, deep, lifted)?,
             Err(errno) => return Err(errno),
         }
@@ -70,7 +70,7 @@ fn remove_dir(dir: &OwnedFd, name: &OsStr, top: &OwnedFd, deep: usize, lifted: &
     empty(&enter(dir.as_fd(), name)?, top, deep - 1, lifted)?;
     match unlinkat(dir, name, UnlinkatFlags::RemoveDir) {
         Ok(()) | Err(Errno::ENOENT) => Ok(()),
-        // Somebody still writes there: the next try has the rest.
+        // A process is still writing there. The next attempt removes the rest.
         Err(errno) => Err(errno),
     }
 }
@@ -80,7 +80,7 @@ fn lift(dir: &OwnedFd, name: &OsStr, top: &OwnedFd, lifted: &mut u64) -> nix::Re
         *lifted += 1;
         let here = format!("..removed-{lifted}");
         match nix::fcntl::renameat(dir, name, top, here.as_str()) {
-            // An earlier try left one there, or the Pod has one of that name.
+            // The name is taken, by an earlier attempt or by one of the Pod's files.
             Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR) => {}
             other => return other,
         }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
+use trireme_service::backoff::exponential;
 
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LONGEST_RETRY: Duration = Duration::from_secs(32);
@@ -183,7 +184,7 @@ impl VolumeState {
     }
 
     pub(super) fn fail(&mut self, now: Instant) {
-        let backoff = FIRST_RETRY.saturating_mul(1 << self.failures.min(16)).min(LONGEST_RETRY);
+        let backoff = exponential(FIRST_RETRY, LONGEST_RETRY, self.failures);
         (self.step, self.due, self.span) = (Step::Idle, Some(now + backoff), None);
         self.failures = self.failures.saturating_add(1);
     }

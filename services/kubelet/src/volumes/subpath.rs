@@ -1,9 +1,9 @@
-//! A folder or file inside a volume, mounted instead of the whole volume.
+//! subPath mounts: a directory or file inside a volume, mounted instead of the whole volume.
 //!
-//! The path inside the volume is under the Pod's control: a container may put a link there that leads out of the
-//! volume. So the kernel itself is asked to open it below the volume, following what links stay there (all files of a
-//! ConfigMap are such links) and refusing those that leave. What was opened (not its name) is bind mounted into the
-//! Pod's folder before the runtime gets to see it.
+//! The Pod controls the path inside the volume, so a container may place a symlink there that escapes it. The kernel
+//! therefore resolves the path beneath the volume: it follows symlinks that stay inside (all files of a ConfigMap are
+//! such links) and rejects those that escape. The opened descriptor, not its path, is bind mounted into the Pod's
+//! directory before the runtime sees it.
 
 use super::mounted;
 use crate::error::{Error, Result};
@@ -17,10 +17,10 @@ use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
-/// Who renames all the time may keep the kernel from being sure, but not us from other work.
+/// Limits the retries of `openat2`, so that a container that renames continuously cannot stall the kubelet.
 const TRIES: u32 = 1000;
 
-/// Opens `sub` below `volume`, making folders that are missing, and gives the place where it is mounted.
+/// Opens `sub` beneath `volume`, creating missing directories, and returns the path where it is mounted.
 pub(super) fn prepare(volume: &Path, sub: &str, place: &Path) -> Result<PathBuf> {
     let parts = parts(sub)?;
     let opened = open(volume, &parts).map_err(|errno| Error::io("open subPath in", volume, errno.into()))?;
@@ -32,8 +32,8 @@ pub(super) fn prepare(volume: &Path, sub: &str, place: &Path) -> Result<PathBuf>
         if is_same(place, &stat) {
             return Ok(place.to_owned());
         }
-        // Of the container's last start. Nothing may be done at the place before it is gone: it would be done to the
-        // volume.
+        // A stale mount from the container's last start. Unmount it first, or changes to the mount point would affect
+        // the volume.
         mounted::unmount_below(place)?;
     }
     make_place(place, is_dir(&stat))?;
@@ -51,7 +51,7 @@ fn is_same(place: &Path, stat: &FileStat) -> bool {
     nix::sys::stat::lstat(place).is_ok_and(|there| there.st_ino == stat.st_ino && there.st_dev == stat.st_dev)
 }
 
-/// An empty folder or file to mount on: a file does for all that is no folder.
+/// Creates an empty mount point: a directory for a directory, and a regular file for anything else.
 fn make_place(place: &Path, dir: bool) -> Result<()> {
     let make = || match dir {
         true => std::fs::DirBuilder::new().mode(0o750).create(place),
@@ -65,7 +65,7 @@ fn make_place(place: &Path, dir: bool) -> Result<()> {
     if meta.is_dir() == dir {
         return Ok(());
     }
-    // What the path leads to was of another kind at the last start.
+    // The subPath had a different file type at the last start.
     let removed = if meta.is_dir() { std::fs::remove_dir(place) } else { std::fs::remove_file(place) };
     removed.and_then(|()| make()).map_err(|error| Error::io("create", place, error))
 }
@@ -112,7 +112,7 @@ fn below(volume: BorrowedFd<'_>, path: &Path, flags: OFlag) -> nix::Result<Owned
     let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     for _ in 0..TRIES {
         match nix::fcntl::openat2(volume, path, how) {
-            // Something was renamed or mounted meanwhile, and the kernel could not be sure.
+            // A concurrent rename or mount kept the kernel from verifying the path.
             Err(Errno::EAGAIN | Errno::EINTR) => {}
             other => return other,
         }
@@ -120,12 +120,12 @@ fn below(volume: BorrowedFd<'_>, path: &Path, flags: OFlag) -> nix::Result<Owned
     Err(Errno::EAGAIN)
 }
 
-/// A folder that is missing. A link that leads nowhere is in its way.
+/// Creates a missing directory. Fails if a dangling symlink has its name.
 fn make(parent: BorrowedFd<'_>, name: &OsStr, mode: Mode) -> nix::Result<OwnedFd> {
     nix::sys::stat::mkdirat(parent, name, mode)?;
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let made = nix::fcntl::openat(parent, name, flags, Mode::empty())?;
-    // The umask took bits away.
+    // Restore the bits that the umask cleared.
     nix::sys::stat::fchmod(made.as_fd(), mode)?;
     Ok(made)
 }

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 struct Fake {
     maps: Mutex<BTreeMap<String, ConfigMap>>,
     asked: Mutex<Vec<Option<Vec<String>>>>,
-    /// So many tokens are asked for before one is given.
+    /// Blocks token responses until this many requests are in flight.
     together: tokio::sync::Barrier,
 }
 
@@ -166,7 +166,7 @@ async fn tokens_are_fetched_side_by_side_and_once() {
         {"name": "w", "projected": {"sources": [token("c", "one")]}},
     ]);
     let (pod, root) = (pod(volumes.clone()), VolumeRoot::open(world.dir.path()).unwrap());
-    // Everything but tokens stands first.
+    // Everything except tokens is set up first.
     let around = Surroundings::default();
     let standing = root.set_up(&pod, &around, &world.fake, None).await.unwrap();
     assert!(world.fake.asked.lock().unwrap().is_empty() && !standing["v"].path.join("a").exists());

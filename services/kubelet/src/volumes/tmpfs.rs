@@ -1,16 +1,17 @@
-//! Volumes in memory.
+//! Memory-backed volumes.
 
 use super::mounted;
 use crate::error::{Error, Result};
 use nix::mount::MsFlags;
 use std::path::Path;
 
-/// Mounts a tmpfs there unless one is; says whether it did. All may use it, and a group has what is made in it.
+/// Mounts a tmpfs unless `path` is already a mount point, and returns whether it did. It is world-writable, and new
+/// files belong to `group`.
 pub(super) fn mount(path: &Path, limit: Option<i64>, group: Option<u32>) -> Result<bool> {
     if mounted::is_mount(path)? {
         return Ok(false);
     }
-    // With the mount, so that it stands as it is to be or not at all.
+    // Mode and group are mount options, so that they take effect atomically with the mount.
     let mut options = match group {
         Some(group) => format!("mode=02777,gid={group}"),
         None => "mode=0777".to_owned(),

@@ -1,4 +1,4 @@
-//! Tokens of service accounts, renewed before they end.
+//! Service account tokens, renewed before they expire.
 
 use crate::api::Objects;
 use crate::error::Result;
@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeSet, HashMap};
 
-/// Audience and seconds.
+/// The audience and `expirationSeconds`.
 type Key = (String, i64);
 
 /// The tokens of one volume, cached between refreshes.
@@ -27,14 +27,14 @@ struct Held {
 }
 
 impl std::fmt::Debug for Held {
-    /// When it is of use, not what it is.
+    /// Shows the validity period and omits the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Held").field("requested", &self.requested).field("expires", &self.expires).finish()
     }
 }
 
 impl Held {
-    /// After four fifths of its life, or a day.
+    /// A token is renewed after 80% of its lifetime, or after 24 hours.
     fn is_due(&self, now: Timestamp) -> bool {
         let life = self.expires.duration_since(self.requested);
         let age = now.duration_since(self.requested);
@@ -43,7 +43,8 @@ impl Held {
 }
 
 impl Tokens {
-    /// Fetches all that the volumes of a Pod need, side by side. What can't be had is told when a volume needs it.
+    /// Prefetches the tokens for a Pod's volumes concurrently. Errors are reported later, when a volume needs the
+    /// token.
     pub(super) async fn fetch(&mut self, pod: &Pod, objects: &dyn Objects) {
         let now = Timestamp::now();
         let wanted: BTreeSet<Key> = super::needs::tokens(pod).map(key).collect();
@@ -52,7 +53,7 @@ impl Tokens {
         self.held.extend(fetched.into_iter().filter_map(|(held, key)| Some((key, held.ok()?))));
     }
 
-    /// A token that is good for a while; when a new one can't be had, the old one as long as it lives.
+    /// Returns a token, renewing it if that is due. If renewal fails, the old token is used until it expires.
     pub(super) async fn get(
         &mut self,
         pod: &Pod,
@@ -83,7 +84,7 @@ impl Tokens {
         self.held.get(&key(projection)).map(|held| Time(held.expires))
     }
 
-    /// When the next token is due.
+    /// When the next token is due for renewal.
     pub(super) fn next_renewal(&self) -> Option<Timestamp> {
         self.held.values().map(|held| held.requested + held.expires.duration_since(held.requested) * 4 / 5).min()
     }

@@ -1,4 +1,4 @@
-//! ClusterTrustBundles as one file of certificates.
+//! Projects ClusterTrustBundles into one file of certificates.
 
 use crate::api::Objects;
 use crate::error::{Error, Result};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use trireme_machinery::labels::Selector;
 use trireme_machinery::pem::{self, Block};
 
-/// The certificates that a projection asks for, as PEM: each of them once, in an order that says nothing.
+/// The certificates that a projection selects, as PEM. They are deduplicated, and their order has no meaning.
 pub(super) async fn anchors(source: &ClusterTrustBundleProjection, objects: &dyn Objects) -> Result<Vec<u8>> {
     let bundles = objects.trust_bundles().await?;
     let wanted = match (&source.name, &source.signer_name) {
@@ -33,7 +33,7 @@ pub(super) async fn anchors(source: &ClusterTrustBundleProjection, objects: &dyn
     Ok(certificates.into_iter().map(|contents| certificate(contents).encode()).collect::<String>().into_bytes())
 }
 
-/// A block of PEM that holds a certificate.
+/// A PEM block for a certificate.
 pub(super) fn certificate(contents: Vec<u8>) -> Block {
     Block { label: "CERTIFICATE".into(), has_headers: false, contents }
 }
@@ -43,7 +43,7 @@ fn by_name<'a>(bundles: &'a [Arc<ClusterTrustBundle>], name: &str) -> Vec<&'a Cl
     named.map(|bundle| &**bundle).collect()
 }
 
-/// Those of a signer that the selector matches: none without one, all if it is empty.
+/// The signer's bundles that match the label selector. A missing selector matches none, and an empty one matches all.
 fn by_signer<'a>(
     bundles: &'a [Arc<ClusterTrustBundle>],
     signer: &str,

@@ -19,7 +19,7 @@ async fn someone_else_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("other.sock");
     let listener = tokio::net::UnixListener::bind(&socket).unwrap();
-    // A gRPC server that serves something else.
+    // A gRPC server that does not serve the CRI.
     let (_, health) = tonic_health::server::health_reporter();
     let incoming = tokio_stream::wrappers::UnixListenerStream::new(listener);
     let server = tokio::spawn(tonic::transport::Server::builder().add_service(health).serve_with_incoming(incoming));

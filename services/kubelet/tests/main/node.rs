@@ -1,4 +1,4 @@
-//! A node for a test: containerd with its own folders and Pod network, and the kubelet's own program.
+//! A test node: containerd with its own directories and Pod network, and the kubelet binary.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 use trireme_kubelet::cri::Cri;
 
-/// Waits for what `look` finds; panics with what was awaited after the deadline.
+/// Polls `look` until it returns a value. Panics with `what` after the deadline.
 pub(crate) async fn until<T, F>(what: &str, seconds: u64, mut look: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
@@ -28,7 +28,7 @@ pub(crate) struct Node {
     containerd: Child,
     kubelet: Option<Child>,
     pub(crate) id: String,
-    /// Of `/healthz` for everybody; none by default.
+    /// The port of the unauthenticated `/healthz`, which is disabled by default.
     pub(crate) healthz_port: u16,
 }
 
@@ -108,7 +108,7 @@ conf_dir = "{cni}"
         Command::new("ctr").arg("-a").arg(socket).args(["-n", "k8s.io"]).args(arguments).output().unwrap()
     }
 
-    /// Starts the kubelet's program, without a kubeconfig.
+    /// Starts the kubelet binary, without a kubeconfig.
     pub(crate) fn start_kubelet(&mut self) {
         let log = std::fs::OpenOptions::new().create(true).append(true).open(self.path("kubelet.log")).unwrap();
         let flag = |name: &str, value: &Path| format!("--{name}={}", value.display());
@@ -134,7 +134,7 @@ conf_dir = "{cni}"
         self.kubelet = Some(child);
     }
 
-    /// Ends the kubelet, in order or not.
+    /// Stops the kubelet with this signal.
     pub(crate) fn stop_kubelet(&mut self, signal: Signal) {
         if let Some(mut child) = self.kubelet.take() {
             let _ = kill(Pid::from_raw(child.id() as i32), signal);
@@ -168,7 +168,7 @@ conf_dir = "{cni}"
     }
 
     fn clean(&mut self) {
-        // While the kubelet runs it takes its Pods down itself, network and all.
+        // A running kubelet tears down its Pods itself, including their networks.
         if self.kubelet.is_some() {
             let _ = std::fs::remove_dir_all(self.path("manifests"));
             let deadline = Instant::now() + Duration::from_secs(15);
@@ -226,7 +226,7 @@ impl Drop for Node {
     }
 }
 
-/// The target folder that `cargo xtask images` wrote to.
+/// The target directory that `cargo xtask images` wrote to.
 fn target() -> PathBuf {
     let program = PathBuf::from(env!("CARGO_BIN_EXE_trireme-kubelet"));
     let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target");

@@ -1,4 +1,4 @@
-//! Pods that ask to be confined in ways that this runtime can't do: they do not run less confined instead.
+//! Pods that require confinement which the runtime does not support must not run with less confinement.
 
 use crate::node::{Node, until};
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use std::path::Path;
 use trireme_kubelet::cri::Cri;
 use trireme_kubelet::cri::state::{ContainerState, PodState, Stage};
 
-/// All that the runtime has of the Pod of this name.
+/// The runtime's state of the Pod with this name.
 async fn pod(cri: &Cri, name: &str) -> Option<(String, PodState)> {
     let sandboxes = cri.list_pod_sandboxes(None).await.unwrap();
     let sandbox = sandboxes.into_iter().find(|one| one.metadata.as_ref().is_some_and(|meta| meta.name == name))?;
@@ -34,7 +34,7 @@ fn cgroup(node: &Node, controller: &str, uid: &str, file: &str) -> String {
     std::fs::read_to_string(path.join(file)).unwrap_or_default().trim().to_owned()
 }
 
-/// What is answered to somebody unknown.
+/// The status code of an unauthenticated request.
 fn code(url: &str) -> String {
     let curl = std::process::Command::new("curl").args(["-sk", "-o", "/dev/null", "-w", "%{http_code}", url]).output();
     String::from_utf8_lossy(&curl.unwrap().stdout).into_owned()
@@ -98,7 +98,7 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
         assert_eq!(std::fs::read_to_string(own.join("memory.limit_in_bytes")).unwrap().trim(), (64 << 20).to_string());
     }
 
-    // Nobody is let in without being known, wherever to; on the node itself everybody may ask whether it lives.
+    // Every HTTPS path requires authentication. Only the local `/healthz` endpoint does not.
     let port = node.port().await;
     for path in ["pods", "healthz", "livez", "metrics", "no/such/page"] {
         assert_eq!(code(&format!("https://127.0.0.1:{port}/{path}")), "401", "/{path}");
@@ -106,7 +106,7 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
     let healthz = format!("http://127.0.0.1:{}/healthz", node.healthz_port);
     until("healthz answers everybody", 10, || async { (code(&healthz) == "200").then_some(()) }).await;
 
-    // A kubelet that dies and comes back takes over what runs.
+    // After a crash, the restarted kubelet adopts the running containers.
     node.stop_kubelet(Signal::SIGKILL);
     node.start_kubelet();
     node.port().await;
@@ -117,7 +117,7 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
     assert_eq!(state.latest("reader").unwrap().annotated.restart_count, 0, "the other one was left alone");
     assert_eq!(state.sandboxes.len(), 1);
 
-    // Without its manifest nothing of it is left.
+    // Removing the manifest removes everything of the Pod.
     node.remove("web");
     until("the Pod is gone", 30, || async { pod(&cri, "web-node").await.is_none().then_some(()) }).await;
     until("its folders are gone", 10, || async {

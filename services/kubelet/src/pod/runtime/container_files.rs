@@ -128,7 +128,7 @@ mod tests {
             (names(&path("pods/u/containers/c")), names(&path("links"))),
             (vec!["1".into()], vec!["a_n_c-1.log".into()])
         );
-        // A log elsewhere is somebody else's.
+        // A log outside the Pod log directory does not belong to the kubelet.
         run.log_path = "/var/log/syslog".into();
         assert!(!of_container(&places, &pod("a"), &run).contains(&"/var/log/syslog".into()));
     }
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(fs::read_to_string(links.join("a_n_c-id.log")).unwrap(), "x");
         remove(&links_into(&links, &dir.path().join("pods/a")));
         assert_eq!(names(&links), ["b_n_c-id.log"]);
-        // A file of somebody else's, and a Pod that went unseen.
+        // Another program's file, and a Pod that was removed without the kubelet noticing.
         fs::write(links.join("mine.log"), "").unwrap();
         sweep(&links);
         assert_eq!(names(&links), ["b_n_c-id.log", "mine.log"]);

@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(value_of("metadata.labels['a.b/c']"), "1");
         assert_eq!(value_of("metadata.labels['none']"), "");
         assert_eq!(value_of("metadata.labels"), "a.b/c=\"1\"\nb=\"x\\\"y\"");
-        // Go's `%q` writes what can't be seen as a number.
+        // Go's `%q` escapes non-printable characters.
         assert_eq!(value_of("metadata.annotations"), r#"note="no\u200bwidth""#);
         assert_eq!(value_of("status.podIP"), "1.2.3.4");
     }

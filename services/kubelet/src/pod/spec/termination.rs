@@ -128,7 +128,7 @@ mod tests {
         assert_eq!(message(&[&pipe], &pod_dir), "");
         assert_eq!(message(&[&secret], &pod_dir), "");
         assert_eq!(message(&[&pipe, &secret, &words], &pod_dir), "why");
-        // Written down before the way there was resolved.
+        // The mount was recorded before the root directory's path was canonicalized.
         assert_eq!(message(&[Path::new("/var/lib/kubelet/pods/u/containers/c/1234")], &pod_dir), "why");
         assert_eq!(message(&[Path::new("/var/lib/kubelet/pods/u/containers/c/..")], &pod_dir), "");
         fs::write(&words, "x".repeat(5000) + "the end").unwrap();

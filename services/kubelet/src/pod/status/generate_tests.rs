@@ -124,7 +124,7 @@ fn readiness_waits_for_its_probe() {
     world.probes.set(Outcome { container_id: "1".into(), kind: Kind::Readiness, success: true });
     let ready = world.status(&pod, &running);
     assert_eq!(condition(&ready, "Ready").0, "True");
-    // A kubelet that starts anew knows no results yet, and what was ready stays so.
+    // A restarted kubelet has no probe results yet, so ready containers stay ready.
     let restarted = World { previous: ready, ..World::default() };
     assert_eq!(condition(&restarted.status(&pod, &running), "Ready").0, "True");
 }

@@ -16,6 +16,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::Instrument as _;
+use trireme_service::Backoff;
 use trireme_service::actor::{self, Address, Limits};
 
 /// The object that is written.
@@ -150,7 +151,7 @@ async fn write_until_done(pods: Arc<dyn Pods>, report: Report) -> String {
 
 /// Returns the revision of the write, if it succeeded.
 async fn try_until_done(pods: &dyn Pods, report: &Report) -> Option<i64> {
-    let mut pause = Duration::from_millis(100);
+    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         match write_once(pods, report).await {
             Ok(revision) => return Some(revision),
@@ -165,8 +166,7 @@ async fn try_until_done(pods: &dyn Pods, report: &Report) -> Option<i64> {
                 tracing::info!(%error, pod = report.target.name, "failed to update Pod status; retrying");
             }
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(Duration::from_secs(5));
+        tokio::time::sleep(backoff.wait()).await;
     }
 }
 

@@ -47,7 +47,7 @@ mod tests {
         assert!(!written.is_in(8), "the second is on its way");
         written.settle(second, Some(9));
         assert_eq!([written.is_in(8), written.is_in(9)], [false, true]);
-        // Refused: what stands there is all there will be.
+        // A rejected report creates no revision, so the last written one is final.
         let third = written.next();
         written.settle(third, None);
         assert!(written.is_in(9));

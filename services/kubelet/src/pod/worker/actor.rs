@@ -58,7 +58,7 @@ pub fn spawn(
         timer: None,
         on_terminated: on_terminated.clone(),
     };
-    actor::spawn(format!("pod {name}"), make, Limits::default())
+    actor::spawn_instance("pod", name, make, Limits::default())
 }
 
 impl Actor for Worker {

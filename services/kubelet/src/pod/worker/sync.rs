@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tracing::Instrument as _;
+use trireme_service::backoff::exponential;
 
 #[doc(hidden)]
 pub use {crate::pod::desired::Desired, PodSyncer as Life};
@@ -121,8 +122,7 @@ impl PodSyncer {
                 next
             }
             Err(error) => {
-                let pause =
-                    Duration::from_millis(500).saturating_mul(1 << self.failed_syncs.min(6)).min(MAX_RETRY_DELAY);
+                let pause = exponential(Duration::from_millis(500), MAX_RETRY_DELAY, self.failed_syncs);
                 self.failed_syncs += 1;
                 tracing::info!(pod = view::formatted(&desired.pod), %error, "failed to sync Pod; retrying");
                 Next { after: Some(pause), finished: false }

@@ -1,4 +1,4 @@
-//! Keeps the reported status of one Pod true: after each step of a sync, and while a step takes long.
+//! Keeps the reported status of one Pod current: after each step of a sync, and during long steps.
 
 use super::trace::Trace;
 use crate::blocking;

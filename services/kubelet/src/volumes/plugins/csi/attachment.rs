@@ -8,6 +8,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use std::time::{Duration, Instant};
 use trireme_client::context::untraced;
 use trireme_client::csi::{attachment_name, is_attached, unique_name};
+use trireme_service::Backoff;
 
 /// After this the Pod gets an event, and the volume manager starts another wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,7 +19,7 @@ const LONGEST_POLL: Duration = Duration::from_secs(2);
 /// Waits until the volume is attached to this node. Returns the publish context that the driver's controller supplied.
 pub(super) async fn wait(csi: &Csi, source: &CSIPersistentVolumeSource) -> Result<Parameters> {
     let name = attachment_name(source, &csi.node_name);
-    let (deadline, mut pause) = (Instant::now() + TIMEOUT, FIRST_POLL);
+    let (deadline, mut backoff) = (Instant::now() + TIMEOUT, Backoff::new(FIRST_POLL, LONGEST_POLL));
     loop {
         if let Some(context) = untraced(check(csi, source, &name)).await? {
             return Ok(context);
@@ -26,8 +27,7 @@ pub(super) async fn wait(csi: &Csi, source: &CSIPersistentVolumeSource) -> Resul
         if Instant::now() >= deadline {
             return Err(Error::Pod(format!("timed out waiting for the VolumeAttachment {name} to be attached")));
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_POLL);
+        tokio::time::sleep(backoff.wait()).await;
     }
 }
 
