@@ -112,7 +112,7 @@ impl<'a> Denied<'a> {
 mod tests {
     use super::*;
 
-    /// Refusals of Kubernetes 1.37, as clients and controllers get them.
+    /// Rejections by Kubernetes 1.37, as clients and controllers receive them.
     #[test]
     fn who_refused_is_in_the_words() {
         let cases = [

@@ -19,7 +19,7 @@ pub(crate) fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'
     rest.split_once(after).map(|(found, _)| found)
 }
 
-/// A value as one word of a shell, for commands that are suggested.
+/// Quotes a value as one shell word, for suggested commands.
 pub(crate) fn quoted(value: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_.:/@=-".contains(c);
     if !value.is_empty() && value.chars().all(plain) {

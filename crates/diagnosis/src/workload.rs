@@ -62,7 +62,7 @@ pub(crate) fn count(workload: &Object) -> String {
     }
 }
 
-/// How many Pods it is to have.
+/// The desired number of Pods.
 fn wanted(workload: &Object) -> i64 {
     match workload.kind() {
         "DaemonSet" => workload.number("/status/desiredNumberScheduled").unwrap_or_default(),

@@ -1,4 +1,5 @@
-//! Facts in, who is to blame out. `cases/*.yaml` hold objects, events and refusals in the shapes and words of Kubernetes 1.37.
+//! Table-driven tests of the diagnosis. `cases/*.yaml` hold objects, events and API errors in the format and wording of
+//! Kubernetes 1.37.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on ends")]
 
 use std::path::Path;
@@ -7,9 +8,9 @@ use serde_json::Value;
 use trireme_diagnosis::{Answer, Call, Component, Facts, Object, Outcome, Purpose, Subject, diagnose};
 use trireme_machinery::{codec::yaml, time};
 
-/// When the cases are looked at.
+/// The current time in all cases.
 const NOW: &str = "2026-01-01T01:00:00Z";
-/// What a caller who may see everything has read.
+/// The kinds that a caller with full permissions has listed.
 const KINDS: [&str; 20] = [
     "NetworkPolicy",
     "APIService",
@@ -57,7 +58,7 @@ fn facts(shared: &Value, case: &Value) -> Facts {
     }
     let own: Vec<&Value> = list(&case["objects"]).collect();
     let named = |object: &Value| (text(&object["kind"]), text(&object["metadata"]["name"]));
-    // What a case has itself stands in place of what is shared.
+    // A case's own objects override the shared ones.
     let others = list(shared).filter(|object| !own.iter().any(|one| named(one) == named(object)));
     for object in own.iter().copied().chain(others) {
         let (kind, _) = named(object);
@@ -94,7 +95,7 @@ fn call(value: &Value) -> Call {
     Call { request: "GET /x".to_owned(), purpose, outcome }
 }
 
-/// What is not as the case says.
+/// Describes how the diagnosis differs from the expected one.
 fn complaint(case: &Value, answer: &Answer) -> Option<String> {
     let found = format!("{} {}", answer.component, answer.reason);
     let says = list(&case["says"]).map(text).find(|words| !serde_json::to_string(answer).unwrap().contains(words));
@@ -124,7 +125,8 @@ fn the_component_at_fault_is_named() {
     assert!(count > 70, "only {count} cases were found");
 }
 
-/// A caller who may see little gets a poorer answer, not another one: nothing is found missing that was not looked for.
+/// A caller with few permissions gets a less specific diagnosis, not a different one. An object is never reported
+/// missing if its kind was not listed.
 #[test]
 fn what_cannot_be_seen_is_not_missing() {
     let pod = r#"{"kind": "Pod", "metadata": {"name": "p", "namespace": "default", "uid": "p"},

@@ -1,16 +1,16 @@
-//! Keys and certificates: the authorities of a cluster and every identity in it.
+//! Keys and certificates: the CAs of a cluster and every identity in it.
 //!
-//! A cluster has three authorities, so that a certificate from one is useless where another is trusted:
+//! A cluster has three CAs, so that a certificate from one is useless where another is trusted:
 //!
 //! | file | signs |
 //! |---|---|
 //! | `ca.crt` | the API server, components, kubelets, users |
 //! | `store-ca.crt` | store members, the API server as their client, the operator |
-//! | `front-proxy-ca.crt` | the API server towards aggregated API servers |
+//! | `front-proxy-ca.crt` | the API server as a client of aggregated API servers |
 //!
 //! Names follow Kubernetes' PKI conventions (`system:kube-scheduler`, `system:node:<name>` in `system:nodes`,
-//! `system:masters`), so upstream's RBAC defaults hold. A directory is filled idempotently: what exists and is still
-//! good is kept; a certificate that ends within thirty days or lacks a wanted address is issued anew with its key kept.
+//! `system:masters`), so upstream's RBAC defaults apply. Filling a directory is idempotent: valid files are left alone,
+//! and a certificate that expires within thirty days or lacks a required address is reissued for the same key.
 //!
 //! Invariants: private keys are written with mode 0600, each file atomically; nothing here talks to a network.
 

@@ -3,9 +3,9 @@
 //! [`zone`] computes records from the objects that [`view`] looks up; both are pure. [`server`] handles the protocol,
 //! [`forward`] queries upstream resolvers, and [`register`] makes this instance an endpoint of the DNS Service.
 //!
-//! Each query reads the informers' stores directly (Services, EndpointSlices, Namespaces, and Pods for
-//! `--pod-names=verified`), so no response is older than they are. Their progress is reported in a Lease
-//! ([`trireme_client::synced`]).
+//! Each query reads immutable snapshots: the informers' stores (Services, EndpointSlices, Namespaces, and Pods for
+//! `--pod-names=verified`), and the merged endpoints that the zone's actor publishes (`writer`). The revision that they
+//! all reflect is reported in a Lease ([`trireme_client::synced`]).
 //!
 //! Invariants:
 //! - A query never waits for the API server. During an outage the last known records are served.
@@ -20,6 +20,7 @@ pub mod register;
 mod run;
 pub mod server;
 pub mod view;
+mod writer;
 pub mod zone;
 
 pub use config::Args;

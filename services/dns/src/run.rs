@@ -14,6 +14,7 @@ use crate::forward::Forwarder;
 use crate::register::{Place, ROLE, Registrar};
 use crate::server::Names;
 use crate::view::Informers;
+use crate::writer::ZoneWriter;
 use crate::zone::{PodNames, Zone};
 use crate::{Args, Error};
 
@@ -32,26 +33,29 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "kube-dns")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     let informers = Informers::start(&client, args.pod_names == PodNames::Verified, &tasks);
+    let writer = ZoneWriter::start(&informers.slices, &tasks);
 
     let address = SocketAddr::new(args.bind_address, args.port);
     let forwarder = Arc::new(Forwarder::new(args.upstreams(), ways_back(&args, address)));
     let following = forwarder.clone();
     context.tasks.spawn_until_shutdown("resolv.conf", OnPanic::Shutdown, async move { following.follow().await });
 
-    let known = informers.clone();
-    let names = Names::new(Zone::new(options, informers.world())?, forwarder, move || known.have_synced());
+    let synced = context.health.flag("synced", Scope::Ready);
+    let zone = Zone::new(options, informers.world().with_endpoints(writer.published()))?;
+    let is_synced = synced.clone();
+    let names = Names::new(zone, forwarder, move || is_synced.get());
     let (mut server, local) = names.listen(address).await?;
     tracing::info!(address = %local, "answering");
 
-    let synced = context.health.flag("synced", Scope::Ready);
     let mut registrar = place(&args, &host, local)?.map(|place| {
         (Registrar::new(&client, place, informers.world()), context.health.flag("registered", Scope::Ready))
     });
     context.serve_pages("0.0.0.0:9153", None).await?;
-    say_how_far(&client, host, &informers, &tasks);
+    report_progress(&client, host, &informers, &writer, &tasks);
 
     let stay = async {
         informers.synced().await;
+        writer.synced().await;
         synced.pass();
         tracing::info!("cluster records have synced");
         match &mut registrar {
@@ -98,14 +102,17 @@ fn place(args: &Args, host: &str, local: SocketAddr) -> Result<Option<Place>, Er
     Ok(Some(Place { host, address, port, cluster_ip }))
 }
 
-/// Reports in a Lease the revision up to which responses are current. They are served from the informers' stores, so
-/// this is the revision that those have seen.
-fn say_how_far(client: &Client, host: String, informers: &Informers, tasks: &Tasks) {
+/// Reports in a Lease the revision up to which responses are current.
+fn report_progress(client: &Client, host: String, informers: &Informers, writer: &ZoneWriter, tasks: &Tasks) {
     let settings = synced::Settings { role: ROLE, host, nodes: None, clock: Clock::system() };
-    let (asking, known) = (client.clone(), informers.clone());
+    let sources = (client.clone(), informers.clone(), writer.clone());
     let lease = Synced::start(client, settings, tasks, move || {
-        let (asking, known) = (asking.clone(), known.clone());
-        async move { known.seen(&asking).await }
+        let (client, informers, writer) = sources.clone();
+        async move {
+            let revision = informers.seen(&client).await;
+            writer.flush().await;
+            revision
+        }
     });
     let (mut services, mut slices) = (informers.services.subscribe(), informers.slices.subscribe());
     tasks.spawn("changes", async move {

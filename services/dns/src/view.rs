@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use trireme_client::informer::IndexFn;
@@ -15,6 +17,11 @@ const SERVICE: &str = "service";
 /// The index of Services, slices and Pods by address.
 const ADDRESS: &str = "address";
 
+/// The ready endpoints of each Service that has any, by `namespace/name`.
+pub(crate) type EndpointTable = OrdMap<String, Arc<[Target]>>;
+/// The latest [`EndpointTable`].
+pub(crate) type PublishedEndpoints = Arc<ArcSwap<EndpointTable>>;
+
 /// The cluster's objects. Reads never block, and keep working while the API server is unavailable.
 #[derive(Clone, Debug)]
 pub struct World {
@@ -23,6 +30,8 @@ pub struct World {
     namespaces: Store<Namespace>,
     /// Present only if Pods are watched.
     pods: Option<Store<Pod>>,
+    /// Without a table, each lookup merges the Service's slices.
+    endpoints: Option<PublishedEndpoints>,
 }
 
 /// What a Service's names resolve to: its cluster IP, or one address of an endpoint.
@@ -97,6 +106,7 @@ impl Informers {
             slices: self.slices.store(),
             namespaces: self.namespaces.store(),
             pods: self.pods.as_ref().map(Informer::store),
+            endpoints: None,
         }
     }
 
@@ -144,7 +154,13 @@ impl World {
             slices: Store::of(vec![(SERVICE, index(service_of)), (ADDRESS, index(endpoint_addresses))], slices),
             namespaces: Store::of(Vec::new(), namespaces),
             pods: Some(Store::of(vec![(ADDRESS, index(pod_addresses))], pods)),
+            endpoints: None,
         }
+    }
+
+    /// Reads endpoints from this table.
+    pub(crate) fn with_endpoints(self, endpoints: PublishedEndpoints) -> Self {
+        Self { endpoints: Some(endpoints), ..self }
     }
 
     /// Whether there is a namespace of this name.
@@ -175,16 +191,16 @@ impl World {
     /// The ready endpoints of a Service, one target per address.
     #[must_use]
     pub fn endpoints(&self, namespace: &str, service: &str) -> Vec<Target> {
-        let mut targets: Vec<Target> = Vec::new();
-        for slice in self.slices.by_index(SERVICE, &format!("{namespace}/{service}")) {
-            let ports = slice.ports.iter().flatten();
-            let ports: Arc<[Port]> =
-                ports.filter_map(|port| Port::new(port.name.as_ref(), port.protocol.as_ref(), port.port?)).collect();
-            for (endpoint, address) in ready(&slice) {
-                targets.push(Target { label: Some(label(endpoint, address)), address, ports: ports.clone() });
-            }
+        self.shared_endpoints(namespace, service).to_vec()
+    }
+
+    /// Like [`Self::endpoints`], without copying them.
+    pub(crate) fn shared_endpoints(&self, namespace: &str, service: &str) -> Arc<[Target]> {
+        let service = format!("{namespace}/{service}");
+        match &self.endpoints {
+            Some(table) => table.load().get(&service).cloned().unwrap_or_default(),
+            None => merge_endpoints(&self.slices, &service),
         }
-        targets
     }
 
     /// The Service with this cluster IP: its namespace and name.
@@ -209,6 +225,20 @@ impl World {
         found.dedup();
         found
     }
+}
+
+/// The ready endpoints in all slices of a Service, which is named `namespace/name`.
+pub(crate) fn merge_endpoints(slices: &Store<EndpointSlice>, service: &str) -> Arc<[Target]> {
+    let mut targets: Vec<Target> = Vec::new();
+    for slice in slices.by_index(SERVICE, service) {
+        let ports = slice.ports.iter().flatten();
+        let ports: Arc<[Port]> =
+            ports.filter_map(|port| Port::new(port.name.as_ref(), port.protocol.as_ref(), port.port?)).collect();
+        for (endpoint, address) in ready(&slice) {
+            targets.push(Target { label: Some(label(endpoint, address)), address, ports: ports.clone() });
+        }
+    }
+    targets.into()
 }
 
 /// A Service's cluster IPs; a headless Service has none.
@@ -290,7 +320,8 @@ fn service_name(slice: &EndpointSlice) -> Option<&str> {
     slice.metadata.labels.as_ref()?.get(SERVICE_NAME).map(String::as_str)
 }
 
-fn service_of(slice: &EndpointSlice) -> Vec<String> {
+/// The `namespace/name` of a slice's Service, if it has one.
+pub(crate) fn service_of(slice: &EndpointSlice) -> Vec<String> {
     let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
     service_name(slice).map(|service| format!("{namespace}/{service}")).into_iter().collect()
 }

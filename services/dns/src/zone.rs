@@ -5,6 +5,7 @@
 //! cluster IP have names too, and unknown reverse names are forwarded.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use hickory_proto::ProtoError;
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
@@ -234,8 +235,9 @@ impl Zone {
         if external_name(self.world.service(namespace, service)?.as_ref()).is_some() {
             return None;
         }
-        let mut targets = self.world.endpoints(namespace, service);
-        targets.retain(|target| target.label.as_deref() == Some(label));
+        let all = self.world.shared_endpoints(namespace, service);
+        let targets: Vec<Target> =
+            all.iter().filter(|target| target.label.as_deref() == Some(label)).cloned().collect();
         (!targets.is_empty()).then(|| self.led_to(&targets, service, namespace, kind))
     }
 
@@ -259,13 +261,13 @@ impl Zone {
     }
 
     /// A Service's targets; `None` if it has no name, like a headless Service without ready endpoints.
-    fn targets(&self, service: &str, namespace: &str) -> Option<Vec<Target>> {
+    fn targets(&self, service: &str, namespace: &str) -> Option<Arc<[Target]>> {
         let object = self.world.service(namespace, service)?;
         if external_name(&object).is_some() {
             return None;
         }
         let own = view::cluster_targets(&object);
-        let targets = if own.is_empty() { self.world.endpoints(namespace, service) } else { own };
+        let targets = if own.is_empty() { self.world.shared_endpoints(namespace, service) } else { own.into() };
         (!targets.is_empty()).then_some(targets)
     }
 

@@ -120,6 +120,18 @@ mod tests {
         assert_eq!(fs::read_dir(&root).unwrap().count(), 0);
     }
 
+    #[tokio::test]
+    async fn volumes_are_still_managed_after_a_panic() {
+        let root = tempfile::tempdir().unwrap();
+        let directories = Directories::start(root.path()).unwrap();
+        Create("pvc-1".into()).run(&directories).await.unwrap();
+        directories.inject_panic().await;
+        Create("pvc-2".into()).run(&directories).await.unwrap();
+        assert!(root.path().join("pvc-1").is_dir() && root.path().join("pvc-2").is_dir());
+        Remove("pvc-1".into()).run(&directories).await.unwrap();
+        assert!(!root.path().join("pvc-1").exists());
+    }
+
     #[test]
     fn nothing_outside_the_root_is_touched() {
         let temporary = tempfile::tempdir().unwrap();

@@ -201,4 +201,16 @@ mod tests {
         kubelets.stopped.store(true, Ordering::Relaxed);
         until(&scraper, |histories| histories.is_empty()).await;
     }
+
+    #[tokio::test]
+    async fn scraping_resumes_after_a_panic() {
+        let node = json!({"metadata": {"name": "n"}, "status": {"addresses": [{"type": "Hostname", "address": "n"}]}});
+        let nodes = Store::of(Vec::new(), [serde_json::from_value(node).unwrap()]);
+        let scraper = Scraper::start(Kubelets::default(), nodes, TICK);
+        let has_usage = |histories: &Histories| histories.get("n").is_some_and(|history| history.node().is_some());
+        until(&scraper, has_usage).await;
+        // The new actor has no history, so it needs two more scrapes for a CPU rate.
+        scraper.inject_panic().await;
+        until(&scraper, has_usage).await;
+    }
 }

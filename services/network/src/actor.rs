@@ -9,23 +9,36 @@ use trireme_service::actor::{self, Address, Limits};
 use crate::Error;
 
 /// Level-triggered work on the node: a new instance converges from any request.
-pub(crate) trait Reconciler: 'static {
+pub trait Reconciler: 'static {
+    /// The input of one pass.
     type Request: Send + 'static;
+    /// Its result.
     type Response: Send + 'static;
 
-    async fn reconcile(&mut self, request: Self::Request) -> Result<Self::Response, Error>;
+    /// Runs one pass.
+    fn reconcile(&mut self, request: Self::Request) -> impl Future<Output = Result<Self::Response, Error>>;
 }
 
 /// The address of a reconciler. It handles one request at a time, and is created anew after a panic.
-pub(crate) struct Handle<R: Reconciler>(Address<Owner<R>>);
+pub struct Handle<R: Reconciler>(Address<Owner<R>>);
 
 impl<R: Reconciler> Handle<R> {
-    pub(crate) fn spawn(name: &str, create: impl Fn() -> R + Send + 'static) -> Self {
+    /// Starts the actor. `create` runs on its thread, now and after each panic.
+    pub fn spawn(name: &str, create: impl Fn() -> R + Send + 'static) -> Self {
         Self(actor::spawn(name, move || Owner(Rc::new(Mutex::new(create()))), Limits::default()))
     }
 
-    pub(crate) async fn reconcile(&self, request: R::Request) -> anyhow::Result<R::Response> {
+    /// Runs one pass.
+    ///
+    /// # Errors
+    /// The pass failed or panicked.
+    pub async fn reconcile(&self, request: R::Request) -> anyhow::Result<R::Response> {
         Ok(self.0.send(Reconcile::<R>(request)).await??)
+    }
+
+    /// Makes the actor panic, and waits until it has been recreated. For tests.
+    pub async fn inject_panic(&self) {
+        self.0.inject_panic().await;
     }
 }
 

@@ -101,7 +101,7 @@ impl Args {
         let name = if instance.is_empty() { "trireme".to_owned() } else { format!("trireme-{instance}") };
         let bridge = match &self.bridge {
             Some(bridge) => bridge.clone(),
-            // The kernel's limit; --bridge gives another one where the start of two names is the same.
+            // Truncated to the kernel's limit. If two names then collide, --bridge sets another one.
             None => name.chars().take(LONGEST_INTERFACE).collect(),
         };
         let cluster_cidr = self.cluster_cidr.as_deref().filter(|value| !value.is_empty()).map(|value| {

@@ -10,7 +10,7 @@ pub enum Error {
     Flag {
         /// The flag.
         flag: &'static str,
-        /// As it was given.
+        /// The value as given.
         value: String,
         /// What is wrong with it.
         reason: String,
@@ -20,9 +20,9 @@ pub enum Error {
     Command {
         /// The command.
         command: &'static str,
-        /// Debian's package that has it.
+        /// The Debian package that provides it.
         package: &'static str,
-        /// Why not.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// A command failed.
@@ -38,10 +38,10 @@ pub enum Error {
     File {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// A CNI plugin that Pods need is not there.
+    /// A required CNI plugin is missing.
     #[error("{path} is missing: Pods can't be connected (install the package containernetworking-plugins, or set --cni-bin-dir)", path = .0.display())]
     NoPlugin(PathBuf),
     /// Policies do not see the packets that stay on the bridge.

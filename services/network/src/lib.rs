@@ -12,7 +12,7 @@
 //! - Other programs' routes and rules are left alone. The agent's stay when it exits; `--cleanup` ([`cleanup`]) removes them.
 //! - Nodes reach each other's InternalIP without a router in between; there is no encapsulation.
 
-mod actor;
+pub mod actor;
 pub mod agent;
 pub mod cleanup;
 mod config;

@@ -19,7 +19,7 @@ pub struct Settings {
     pub name: String,
     /// Name of the bridge.
     pub bridge: String,
-    /// Range of all pods' addresses, if it is known.
+    /// The cluster CIDR, if it is known.
     pub cluster_cidr: Option<Cidr>,
     /// Where host-local records the allocated addresses.
     pub ipam_dir: PathBuf,
@@ -30,15 +30,15 @@ pub struct Settings {
 /// This node's desired network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// This node's range of pods' addresses.
+    /// This node's Pod CIDR.
     pub pod_cidr: Cidr,
-    /// This node's own address, if it has one.
+    /// This node's own IP address, if it has one.
     pub node_ip: Option<Ipv4Addr>,
-    /// Other nodes' ranges and the addresses they are reached at.
+    /// The other nodes' Pod CIDRs, with their next hops.
     pub routes: BTreeMap<Cidr, Ipv4Addr>,
     /// Nodes whose Pod CIDR is rejected, with the reason.
     pub refused: BTreeMap<String, String>,
-    /// The table of rules, as one transaction.
+    /// The nftables table, as one transaction.
     pub rules: String,
 }
 
@@ -52,7 +52,7 @@ pub fn plan(nodes: &[Arc<Node>], settings: &Settings) -> Option<Plan> {
     let pod_cidr = pod_cidr(own)?;
     let addresses: Vec<Ipv4Addr> = nodes.iter().filter_map(|node| internal_ip(node)).collect();
     if let Some(why) = misplaced(pod_cidr, &addresses, settings) {
-        tracing::warn!(range = %pod_cidr, "this node's range is refused: {why}");
+        tracing::warn!(range = %pod_cidr, "invalid Pod CIDR for this node: {why}");
         return None;
     }
     let (mut routes, mut refused) = (BTreeMap::new(), BTreeMap::new());
@@ -96,7 +96,7 @@ fn name(node: &Node) -> &str {
 }
 
 impl Plan {
-    /// The CNI configuration list: a bridge with addresses of this node's range, and ports of the host.
+    /// The CNI configuration list: a bridge with addresses from this node's Pod CIDR, and host ports.
     #[must_use]
     pub fn conflist(&self, settings: &Settings, mtu: Option<u32>) -> Value {
         let mut bridge = json!({
@@ -105,9 +105,9 @@ impl Plan {
             "isGateway": true,
             "isDefaultGateway": true,
             "forceAddress": true,
-            // The rules masquerade: the plugin's own masquerading knows only this node's range.
+            // The agent's rules masquerade instead, since the plugin knows only this node's Pod CIDR.
             "ipMasq": false,
-            // A pod reaches itself through its Service.
+            // Lets a Pod reach itself through its Service.
             "hairpinMode": true,
             "promiscMode": false,
             "ipam": {
@@ -130,7 +130,7 @@ impl Plan {
     }
 }
 
-/// Masquerades what leaves the pods' ranges.
+/// Masquerades traffic that leaves the Pod network.
 fn rules(own: Cidr, routes: &BTreeMap<Cidr, Ipv4Addr>, settings: &Settings) -> String {
     let table = &settings.name;
     let ranges: BTreeSet<Cidr> = match settings.cluster_cidr {
@@ -242,7 +242,7 @@ mod tests {
         let refused: Vec<&str> = made.refused.keys().map(String::as_str).collect();
         assert_eq!(refused, ["a-late", "all", "lan", "ours", "services"]);
         assert_eq!(made.refused["a-late"], "10.244.1.0/25 overlaps 10.244.1.0/24 of node n9");
-        // Without a range of the cluster, what can be seen to be wrong.
+        // Without a cluster CIDR, only evidently invalid Pod CIDRs are rejected.
         let unknown = plan(&nodes, &settings()).unwrap();
         assert_eq!(unknown.refused.keys().collect::<Vec<_>>(), ["a-late", "all", "lan", "ours"]);
         assert_eq!(plan(&[node("n1", Some("10.96.0.0/24"), None)], &known), None, "nor this node's own");

@@ -10,16 +10,19 @@ use trireme_service::actor::{self, Address, Limits};
 use crate::Error;
 use crate::sync::Syncer;
 
+/// Owns the rules.
+///
 /// The lock is never contended. It only lends the state to a handler's future, which cannot borrow from the actor.
-pub(crate) struct SyncActor(Rc<Mutex<Syncer>>);
+pub struct SyncActor(Rc<Mutex<Syncer>>);
 
 /// Brings the rules up to date, and returns the number of transactions.
 #[derive(Message)]
 #[rtype(result = "Result<usize, Error>")]
-pub(crate) struct SyncRules {
-    pub(crate) wakes: Wakes,
+pub struct SyncRules {
+    /// The causes of the sync.
+    pub wakes: Wakes,
     /// Another program has changed the rules, so all are written again.
-    pub(crate) rewrite: bool,
+    pub rewrite: bool,
 }
 
 /// Returns whether the kernel still has the rules that were written last.
@@ -28,7 +31,8 @@ pub(crate) struct SyncRules {
 pub(crate) struct Verify;
 
 impl SyncActor {
-    pub(crate) fn spawn(create: impl Fn() -> Syncer + Send + 'static) -> Address<Self> {
+    /// Starts the actor. `create` runs on its thread, now and after each panic.
+    pub fn spawn(create: impl Fn() -> Syncer + Send + 'static) -> Address<Self> {
         actor::spawn("proxy sync", move || Self(Rc::new(Mutex::new(create()))), Limits::default())
     }
 }

@@ -123,7 +123,7 @@ impl Args {
     }
 }
 
-/// The IPv4 ones of a list of ranges.
+/// Parses a list of CIDRs and returns the IPv4 ones.
 fn cidrs(flag: &'static str, values: &[String]) -> Result<Vec<Cidr>, Error> {
     let mut out = Vec::new();
     for value in values.iter().filter(|value| !value.is_empty() && !value.contains(':')) {

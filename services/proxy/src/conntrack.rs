@@ -15,9 +15,9 @@ use crate::{Error, tool};
 pub struct Flow {
     /// The client.
     pub source: (Ipv4Addr, u16),
-    /// Where it sends to.
+    /// The original destination.
     pub destination: (Ipv4Addr, u16),
-    /// Where its packets go.
+    /// The destination after NAT.
     pub target: (Ipv4Addr, u16),
 }
 
@@ -99,8 +99,8 @@ async fn run(args: &[&str]) -> Result<String, Error> {
     }
 }
 
-/// `udp 17 29 src=C dst=S sport=a dport=b [UNREPLIED] src=T dst=C sport=t dport=a mark=0 use=1`: the second four are of
-/// the answer, so its source is where the packets go.
+/// Parses `udp 17 29 src=C dst=S sport=a dport=b [UNREPLIED] src=T dst=C sport=t dport=a mark=0 use=1`. The second
+/// tuple is the reply direction, so its source is the destination after NAT.
 fn parse(line: &str) -> Option<Flow> {
     let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (key, value) in line.split_whitespace().filter_map(|word| word.split_once('=')) {
@@ -134,11 +134,11 @@ mod tests {
         let flows: Vec<Flow> = [TRANSLATED, UNTRANSLATED, "garbage"].iter().filter_map(|line| parse(line)).collect();
         assert_eq!(flows.len(), 2);
         assert_eq!(flows[0].target, ("10.244.0.9".parse().unwrap(), 1053));
-        // The endpoint is there: only the entry of the time without endpoints is stale.
+        // The endpoint exists, so only the entry from the time without endpoints is stale.
         assert_eq!(services(&[("10.244.0.9", 1053)]).stale(&flows), [flows[1]]);
-        // Another endpoint is there instead: both are.
+        // The endpoint was replaced, so both entries are stale.
         assert_eq!(services(&[("10.244.0.8", 1053)]).stale(&flows), flows);
-        // With none there is nothing better.
+        // Without endpoints, no entry is stale.
         assert_eq!(services(&[]).stale(&flows), []);
     }
 }

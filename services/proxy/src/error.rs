@@ -3,7 +3,7 @@
 /// An error of the proxy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The mode is not one that this proxy has.
+    /// The proxy mode is not supported.
     #[error("--proxy-mode={0} is not available: use nftables or iptables")]
     Mode(String),
     /// A flag's value is malformed.
@@ -11,7 +11,7 @@ pub enum Error {
     Flag {
         /// The flag.
         flag: &'static str,
-        /// As it was given.
+        /// The value as given.
         value: String,
         /// What is wrong with it.
         reason: String,
@@ -27,7 +27,7 @@ pub enum Error {
     /// The nft command can't be run.
     #[error("cannot run nft: {0} (install the package nftables, and run as root or with CAP_NET_ADMIN)")]
     NoNft(std::io::Error),
-    /// nft refused a script.
+    /// nft rejected a script.
     #[error("nft failed: {0}")]
     Nft(String),
     /// The iptables commands can't be run.

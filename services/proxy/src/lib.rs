@@ -12,7 +12,7 @@
 //! - The rules stay when the process exits, so Services keep working. `--cleanup` removes them.
 //! - The proxy changes only its own table or chains, the jumps to those chains, and its Services' stale UDP entries.
 
-mod actor;
+pub mod actor;
 mod choice;
 mod config;
 pub mod conntrack;

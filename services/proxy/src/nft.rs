@@ -10,7 +10,7 @@ use crate::{Error, tool};
 /// Runs a script as one transaction.
 ///
 /// # Errors
-/// When nft can't be run or refuses the script; then nothing of it is done.
+/// nft cannot be run or rejects the script. None of the script is then applied.
 pub async fn transaction(script: &str) -> Result<(), Error> {
     run(&["-f", "-"], script).await.map(drop)
 }
@@ -133,7 +133,7 @@ impl Monitor {
     }
 }
 
-/// `add rule ip kube-proxy …`, but not `add element ip kube-proxy affinity-…`, which packets do.
+/// Matches `add rule ip kube-proxy …`, but not `add element ip kube-proxy affinity-…`, which traffic causes.
 fn touches(line: &str, table: &str) -> bool {
     let mut words = line.split_whitespace();
     let (Some(_), Some(kind)) = (words.next(), words.next()) else { return false };

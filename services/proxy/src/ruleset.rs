@@ -34,7 +34,7 @@ impl Ruleset {
 /// A script that replaces the table with `base` and `wanted` atomically.
 #[must_use]
 pub fn rewrite(table: &str, base: &[String], wanted: &Ruleset) -> String {
-    // Adding before deleting: deleting a table that is not there would fail.
+    // Add the table first, since deleting a missing table would fail.
     let mut script = format!("add table ip {table}\ndelete table ip {table}\nadd table ip {table}\n");
     for command in base {
         let _ = writeln!(script, "{command}");

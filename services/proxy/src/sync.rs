@@ -37,7 +37,7 @@ pub struct World {
 }
 
 impl World {
-    /// This node as it is.
+    /// The current view of this node.
     #[must_use]
     pub fn node(&self) -> NodeView {
         NodeView::new(&self.node_name, self.nodes.get(&ObjectKey::cluster(&self.node_name)).as_deref())
@@ -195,7 +195,7 @@ impl Syncer {
         }
     }
 
-    /// How long to wait after one more failure.
+    /// The backoff after another failure.
     pub fn next_pause(&mut self) -> Duration {
         self.backoff = next_backoff(self.backoff);
         self.backoff

@@ -10,10 +10,10 @@ use tokio::process::Command;
 /// How long a program may take; the largest tables load in a few seconds.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs a program to its end. One that takes longer than `limit` is killed.
+/// Runs a program to completion. It is killed if it takes longer than `limit`.
 ///
 /// # Errors
-/// It can't be run, or took too long ([`ErrorKind::TimedOut`]). How it ended is in the output.
+/// The program cannot be run, or timed out ([`ErrorKind::TimedOut`]). Its exit status is in the output.
 pub(crate) async fn run(program: &str, args: &[&str], input: &str, limit: Duration) -> Result<Output, Error> {
     let mut child = Command::new(program)
         .args(args)

@@ -160,7 +160,7 @@ fn ports_of(service: &Service) -> Vec<ServicePort> {
         return Vec::new();
     }
     let cluster_ips = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
-    // Headless: "None" is no address.
+    // A headless Service has the cluster IP "None", which does not parse.
     let Some(cluster_ip) = cluster_ips.filter_map(|ip| ip.parse::<Ipv4Addr>().ok()).next() else { return Vec::new() };
     let affinity_seconds = (spec.session_affinity.as_deref() == Some("ClientIP")).then(|| {
         let config = spec.session_affinity_config.as_ref().and_then(|config| config.client_ip.as_ref());

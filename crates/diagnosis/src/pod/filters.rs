@@ -76,7 +76,7 @@ impl<'a> Refusals<'a> {
             .map_or("Unschedulable", |(_, word)| *word)
     }
 
-    /// Every node was refused for the volumes of the Pod.
+    /// Whether the Pod's volumes excluded every node.
     pub(super) fn is_of_volumes(&self) -> bool {
         let is = |reason: &str| VOLUMES.iter().any(|(mark, _)| reason.contains(mark));
         !self.reasons.is_empty() && self.reasons.iter().all(|(_, reason)| is(reason))
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(Refusals::read("no nodes available to schedule pods"), None);
     }
 
-    /// A volume on one node is not to blame for the other's taint or want of CPU.
+    /// A volume that is pinned to one node is not the cause if the other node has a taint or too little CPU.
     #[test]
     fn volumes_are_to_blame_if_they_keep_the_pod_off_every_node() {
         for volume in ["had volume node affinity conflict", "didn't match PersistentVolume's node affinity"] {

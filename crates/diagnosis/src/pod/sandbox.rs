@@ -133,7 +133,7 @@ fn untold(facts: &Facts, pod: &Object) -> Answer {
 mod tests {
     use super::*;
 
-    /// What kubelets hand on of containerd's and CRI-O's errors.
+    /// Errors of containerd and CRI-O as kubelets report them.
     #[test]
     fn a_sandbox_fails_for_its_network_its_image_or_its_runtime() {
         let cases = [

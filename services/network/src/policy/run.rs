@@ -94,7 +94,8 @@ impl Controller {
     }
 }
 
-pub(crate) struct Apply {
+/// A request to enforce the policies of this state of the cluster.
+pub struct Apply {
     cluster: Cluster,
     wakes: Wakes,
     /// Also check whether another program has changed the table.

@@ -1,4 +1,4 @@
-//! Pods of two nodes reach each other, and the world behind the node's address.
+//! Pods on two nodes reach each other directly, and external hosts through masquerading.
 
 use std::io::Write as _;
 use std::net::Ipv4Addr;
@@ -10,10 +10,11 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 use trireme_client::{Store, Wakes};
 use trireme_network::Error;
+use trireme_network::actor::Handle;
 use trireme_network::agent::{Agent, check_plugins};
 use trireme_network::cleanup::{Places, cleanup};
 use trireme_network::plan::Settings;
-use trireme_testkit::netns::Namespace;
+use trireme_testkit::netns::{self, Namespace};
 
 use crate::machine::{NEIGHBOUR, NODE_1, NODE_1_OUTSIDE, NODE_2, Wire, seen_by, serve};
 
@@ -40,7 +41,7 @@ pub(crate) fn agent(name: &str, dir: &Path, nodes: Store<Node>) -> Agent {
     Agent::new(settings(name, dir), dir.join("net.d"), None, nodes, Duration::from_secs(600))
 }
 
-/// Lets the agent do its work in its node's namespace.
+/// Runs one sync of the agent in its node's network namespace.
 pub(crate) fn sync(namespace: &Namespace, mut agent: Agent) -> (Agent, Result<bool, Error>) {
     namespace.block_on(move || async move {
         let result = agent.sync(&Wakes::default()).await;
@@ -98,7 +99,7 @@ fn pods_of_two_nodes() {
     let [first, second] = &wire.nodes;
     let dir = tempfile::tempdir().unwrap();
 
-    // Without a range there is nothing to do, and no configuration that would let Pods start.
+    // Without a Pod CIDR the agent does nothing, and writes no CNI configuration that would let Pods start.
     let (agent_2, done) = sync(second, agent("n2", dir.path(), nodes(None)));
     assert!(!done.unwrap());
     assert!(!dir.path().join("net.d").exists());
@@ -118,28 +119,28 @@ fn pods_of_two_nodes() {
     let ip_c = add_pod(second, &list_2, &pod_c, &json!([]));
     assert_eq!((ip_a.octets()[2], ip_c.octets()[2]), (0, 1));
 
-    // Pods see each other's own addresses, on one node and across nodes.
+    // Traffic between Pods keeps its source address, on one node and across nodes.
     serve(&pod_b, 80);
     serve(&pod_c, 80);
     assert_eq!(seen_by(&pod_a, ip_b, 80), ip_a);
     assert_eq!(seen_by(&pod_a, ip_c, 80), ip_a);
     assert_eq!(seen_by(&pod_c, ip_b, 80), ip_c);
-    // The world sees the node's address; it does not know the way to a Pod's.
+    // An external host sees the node's address, since it has no route to Pods.
     serve(&wire.neighbour, 80);
     assert_eq!(seen_by(&pod_a, NEIGHBOUR, 80), NODE_1_OUTSIDE);
-    // A node that is not a Pod's network is outside too, a node's own processes are not masqueraded.
+    // Other nodes' addresses are outside the Pod network too. A node's own processes are not masqueraded.
     serve(second, 81);
     assert_eq!(seen_by(&pod_a, NODE_2, 81), NODE_1);
     assert_eq!(seen_by(first, ip_c, 80), NODE_1);
-    // A port of the host leads to its Pod.
+    // A host port is forwarded to its Pod.
     assert_eq!(seen_by(&wire.neighbour, NODE_1_OUTSIDE, 8088), NEIGHBOUR);
 
-    // What others destroy is mended, and a look at what is right changes nothing.
+    // Drift is repaired, and a sync without drift changes nothing.
     let before = std::fs::metadata(dir.path().join("net.d/10-trireme-n1.conflist")).unwrap().modified().unwrap();
     first.ip(&["route", "delete", "10.244.1.0/24"]).unwrap();
     let nft = first.run(|| Command::new("nft").args(["flush", "table", "ip", "trireme-n1"]).status().unwrap());
     assert!(nft.success());
-    // The neighbour does not know the way back.
+    // The neighbour has no return route.
     serve(first, 81);
     assert!(pod_a.is_ignored_by(NEIGHBOUR, 80, (NODE_1, 81)).unwrap());
     let (agent_1, done) = sync(first, agent_1);
@@ -149,7 +150,7 @@ fn pods_of_two_nodes() {
     let after = std::fs::metadata(dir.path().join("net.d/10-trireme-n1.conflist")).unwrap().modified().unwrap();
     assert_eq!(before, after, "the configuration was right and is not written again");
 
-    // A node that goes takes its route with it; others' routes stay.
+    // A deleted node's route is removed, and other programs' routes stay.
     first.ip(&["route", "add", "10.99.0.0/24", "via", &NODE_2.to_string()]).unwrap();
     let (_agent_1, done) = sync(first, agent_1.seeing(nodes(None)));
     assert!(done.unwrap());
@@ -157,7 +158,7 @@ fn pods_of_two_nodes() {
     assert!(!routes.contains("10.244.1.0/24") && routes.contains("10.99.0.0/24"), "{routes}");
 }
 
-/// The record that libcni keeps of an attachment.
+/// Writes libcni's cached result of an attachment.
 fn record(dir: &Path, network: &str, pod: &Namespace, ports: &Value) -> PathBuf {
     let (results, id) = (dir.join("results"), pod.name().replace('-', ""));
     std::fs::create_dir_all(&results).unwrap();
@@ -181,7 +182,7 @@ pub(crate) fn settings(name: &str, dir: &Path) -> Settings {
     }
 }
 
-/// What a node's network namespace holds of Pods' networks.
+/// The Pod networking state in a node's network namespace.
 fn traces(node: &Namespace) -> String {
     let seen = |program: &'static str, arguments: &'static [&'static str]| {
         let output = node.run(move || Command::new(program).args(arguments).output().unwrap());
@@ -214,7 +215,7 @@ fn cleanup_takes_everything_with_it_whatever_the_runtime_left() {
         assert!(before.contains(trace), "{trace}: {before}");
     }
 
-    // Another agent has its table here too: what they have in common stays.
+    // Another agent also has a table here, so the shared state stays.
     let second = node.run(|| Command::new("nft").args(["add", "table", "ip", "trireme-n2"]).status().unwrap());
     assert!(second.success());
     let clean = || {
@@ -229,7 +230,7 @@ fn cleanup_takes_everything_with_it_whatever_the_runtime_left() {
     assert!(!dir.path().join("ipam/trireme-n1").exists());
     assert_eq!(std::fs::read_dir(dir.path().join("net.d")).unwrap().count(), 0);
 
-    // The last one takes the rest; again is harmless.
+    // The last agent removes the rest, and cleanup is idempotent.
     node.run(|| Command::new("nft").args(["delete", "table", "ip", "trireme-n2"]).status().unwrap());
     for _ in 0..2 {
         let left = clean();
@@ -244,4 +245,25 @@ fn a_missing_plugin_is_named() {
     let error = check_plugins(dir.path()).unwrap_err().to_string();
     assert!(error.contains("bridge is missing") && error.contains("containernetworking-plugins"), "{error}");
     check_plugins(Path::new(PLUGINS)).unwrap();
+}
+
+#[tokio::test]
+async fn the_network_converges_after_a_panic() {
+    let wire = Wire::new();
+    let (node, dir) = (&wire.nodes[0], tempfile::tempdir().unwrap());
+    let (namespace, path) = (node.path(), dir.path().to_owned());
+    let actor = Handle::spawn("pod network", move || {
+        netns::enter(&namespace);
+        agent("n1", &path, nodes(Some("10.244.1.0/24")))
+    });
+    assert!(actor.reconcile(Wakes::default()).await.unwrap());
+    let configuration = conflist(dir.path(), "n1");
+
+    // As if the panic had interrupted a sync.
+    actor.inject_panic().await;
+    node.ip(&["route", "delete", "10.244.1.0/24"]).unwrap();
+    std::fs::remove_dir_all(dir.path().join("net.d")).unwrap();
+    assert!(actor.reconcile(Wakes::default()).await.unwrap());
+    assert!(node.ip(&["route"]).unwrap().contains(&format!("10.244.1.0/24 via {NODE_2}")));
+    assert_eq!(conflist(dir.path(), "n1"), configuration);
 }

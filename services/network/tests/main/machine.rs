@@ -1,14 +1,14 @@
-//! Two nodes on one wire, and a neighbour of the first that knows nothing of pods.
+//! Two nodes on one link, and a neighbour of the first that has no routes to Pods.
 
 use std::net::Ipv4Addr;
 
 use trireme_testkit::netns::Namespace;
 
-/// The first node on the wire.
+/// The first node's address on the link.
 pub(crate) const NODE_1: Ipv4Addr = Ipv4Addr::new(192, 168, 78, 1);
-/// The second node on the wire.
+/// The second node's address on the link.
 pub(crate) const NODE_2: Ipv4Addr = Ipv4Addr::new(192, 168, 78, 2);
-/// The first node as its neighbour sees it.
+/// The first node's address on its neighbour's network.
 pub(crate) const NODE_1_OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 168, 79, 1);
 /// The neighbour.
 pub(crate) const NEIGHBOUR: Ipv4Addr = Ipv4Addr::new(192, 168, 79, 2);
@@ -18,7 +18,7 @@ pub(crate) fn serve(namespace: &Namespace, port: u16) {
     namespace.serve(port, |peer| peer.ip().to_string()).unwrap();
 }
 
-/// Which address `address` sees one at.
+/// The source address that the server at `address` sees for a connection from `namespace`.
 pub(crate) fn seen_by(namespace: &Namespace, address: Ipv4Addr, port: u16) -> Ipv4Addr {
     namespace.ask(address, port).unwrap().parse().unwrap()
 }
@@ -35,7 +35,7 @@ impl Wire {
         let [first, second, neighbour] = ["a", "b", "out"].map(|what| Namespace::new(what).unwrap());
         connect((&first, "eth0", NODE_1), (&second, "eth0", NODE_2));
         connect((&first, "eth1", NODE_1_OUTSIDE), (&neighbour, "eth0", NEIGHBOUR));
-        // A smaller packet size than usual, as in a cloud's network.
+        // A lower MTU than usual, as in a cloud network.
         first.ip(&["link", "set", "eth0", "mtu", "1400"]).unwrap();
         Self { nodes: [first, second], neighbour }
     }

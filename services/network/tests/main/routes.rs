@@ -1,4 +1,4 @@
-//! Whose a route is: ours are made, changed and removed; those of others stand, whatever range they have.
+//! Route ownership: the agent adds, changes and removes its own routes, and leaves others alone whatever their CIDR.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -29,7 +29,7 @@ fn a_route_of_others_is_never_replaced() {
     assert!(after.contains(&format!("10.244.1.0/24 via {NEIGHBOUR}")), "{after}");
     assert!(after.contains(&format!("10.244.2.0/24 via {NODE_2}")), "what can be made is: {after}");
 
-    // A node with a new address, then none at all.
+    // A node changes its address, and is then removed.
     assert!(set(node, &[("10.244.2.0/24", NEIGHBOUR)]).unwrap());
     assert!(routes().contains(&format!("10.244.2.0/24 via {NEIGHBOUR}")), "{}", routes());
     assert!(!set(node, &[("10.244.2.0/24", NEIGHBOUR)]).unwrap());

@@ -12,7 +12,7 @@ use crate::ruleset::Ruleset;
 const SERVICE_IPS: &str = "service-ips";
 /// Map: protocol and port to the chain of a service port.
 const SERVICE_NODEPORTS: &str = "service-nodeports";
-/// Map: address, protocol and port of service ports that have no endpoint for it.
+/// Map: address, protocol and port of service ports that have no endpoint.
 const NO_ENDPOINT_SERVICES: &str = "no-endpoint-services";
 /// Map: node ports that have no endpoint.
 const NO_ENDPOINT_NODEPORTS: &str = "no-endpoint-nodeports";

@@ -88,7 +88,7 @@ pub(super) enum Rule {
     },
     /// Continues in another chain with packets from this source.
     Goto(Source, Chain),
-    /// Continues in an endpoint's chain if the client has used it within so many seconds.
+    /// Continues in an endpoint's chain if the client has used it within the affinity timeout.
     FollowAffinity {
         endpoint: Chain,
         seconds: u32,

@@ -1,4 +1,4 @@
-//! States of a cluster, and the scripts that lead through them. `UPDATE_GOLDEN=1` writes the scripts anew.
+//! Cluster states, and the golden scripts for the transitions between them. `UPDATE_GOLDEN=1` regenerates the scripts.
 
 use serde::Deserialize;
 use trireme_proxy::plan::{base, plan};

@@ -1,4 +1,4 @@
-//! A node with pods and a neighbour, in network namespaces of this machine. Needs root.
+//! A node with Pods and a neighbour, in network namespaces of this machine. Needs root.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 use trireme_testkit::netns::Namespace;
 use trireme_testkit::poll::PATIENCE;
 
-/// The node's address at the bridge of its pods.
+/// The node's address on its Pod bridge.
 pub(crate) const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 244, 0, 1);
-/// The node's address in the outer network.
+/// The node's address on the external network.
 pub(crate) const NODE: Ipv4Addr = Ipv4Addr::new(192, 168, 77, 1);
-/// The neighbour's address there.
+/// The neighbour's address on the external network.
 pub(crate) const NEIGHBOUR: Ipv4Addr = Ipv4Addr::new(192, 168, 77, 2);
 
-/// At each of its addresses the node itself answers here, whatever the rules are.
+/// The node itself serves this port on all its addresses, regardless of the rules.
 pub(crate) const WITNESS: u16 = 9000;
 
 /// Answers every TCP connection to `port` with `name` and the client's address.
@@ -70,7 +70,7 @@ impl Machine {
         ip(&node, &format!("route add default via {NEIGHBOUR}"));
         node.run(|| {
             std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
-            // Pods of one bridge answer each other through the rules too.
+            // Replies between Pods on one bridge must also pass through the rules.
             let _ = std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", "1");
         });
         serve_tcp(&node, WITNESS, "node");

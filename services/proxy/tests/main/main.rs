@@ -1,4 +1,4 @@
-//! The proxy: scripts against golden ones, and real traffic through real rules.
+//! Tests of the proxy: golden scripts, and real traffic through real rules.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod golden;

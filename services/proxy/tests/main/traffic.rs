@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use trireme_client::{Store, Wakes};
 use trireme_proxy::Mode;
+use trireme_proxy::actor::{SyncActor, SyncRules};
 use trireme_proxy::nft::{self, Monitor, Seen};
 use trireme_proxy::sync::{Progress, Syncer, World};
-use trireme_testkit::netns::{Namespace, ask};
+use trireme_testkit::netns::{self, Namespace, ask};
 use trireme_testkit::poll::{self, PATIENCE};
 
 use crate::machine::{GATEWAY, Machine, NEIGHBOUR, NODE, WITNESS, pod_ip, serve_tcp, serve_udp, udp};
@@ -40,7 +41,7 @@ in_both_modes!(
     a_load_balancer_serves_only_its_source_ranges,
 );
 
-/// A Service `web` at 10.96.0.5:80 (node port 30080), with more of its spec.
+/// A Service `web` at 10.96.0.5:80 (node port 30080), with the extra fields in `spec`.
 fn state(spec: &str, protocol: &str, endpoints: &[u8]) -> State {
     let endpoints: Vec<String> = endpoints
         .iter()
@@ -64,7 +65,16 @@ fn state_of(spec: &str, protocol: &str, endpoints: &str) -> State {
     serde_saphyr::from_str(&text).unwrap()
 }
 
-/// A syncer that lives in the node's namespace.
+fn world(state: &State) -> World {
+    World {
+        services: Store::of(Vec::new(), state.services.clone()),
+        slices: Store::of(Vec::new(), state.slices.clone()),
+        nodes: Store::of(Vec::new(), state.node.clone()),
+        node_name: "node-1".to_owned(),
+    }
+}
+
+/// A syncer that runs in the node's network namespace.
 struct Proxy {
     node: Arc<Namespace>,
     mode: Mode,
@@ -76,20 +86,15 @@ impl Proxy {
         Self { node: Arc::clone(&machine.node), mode, syncer: None }
     }
 
-    /// The world as a syncer that starts now sees it.
+    /// Syncs this state with a new syncer, as after a restart.
     fn restart(&mut self, state: &State) -> usize {
         self.syncer = None;
         self.sync(state)
     }
 
-    /// Brings the rules to a state; how many transactions that took.
+    /// Syncs the rules to a state, and returns the number of transactions.
     fn sync(&mut self, state: &State) -> usize {
-        let world = World {
-            services: Store::of(Vec::new(), state.services.clone()),
-            slices: Store::of(Vec::new(), state.slices.clone()),
-            nodes: Store::of(Vec::new(), state.node.clone()),
-            node_name: "node-1".to_owned(),
-        };
+        let world = world(state);
         let (syncer, mode) = (self.syncer.take(), self.mode);
         let (syncer, transactions) = self.node.block_on(move || async move {
             let mut syncer = match syncer {
@@ -119,17 +124,18 @@ fn refused(result: std::io::Result<String>) -> bool {
     result.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
-/// Nothing comes back of what a client sends there.
+/// Whether a client's packets to this address get no response.
 fn dropped(client: &Namespace, address: Ipv4Addr, port: u16, node: Ipv4Addr) -> bool {
     client.is_ignored_by(address, port, (node, WITNESS)).unwrap()
 }
 
-/// The address leads nowhere: nothing comes back, or word of that. (Without rules it goes round between routers.)
+/// Whether the Service's address is unreachable: connections are dropped or fail. Without rules, its packets loop
+/// between routers.
 fn unserved(client: &Namespace) -> bool {
     dropped(client, SERVICE, 80, GATEWAY) || client.ask(SERVICE, 80).is_err()
 }
 
-/// Who answers `times` connections of a client.
+/// The distinct servers that respond to `times` connections of a client.
 fn answers(client: &Namespace, address: Ipv4Addr, port: u16, times: usize) -> Vec<String> {
     let mut names: Vec<String> = client
         .run(move || (0..times).map(|_| ask(address, port).unwrap().split(' ').next().unwrap().to_owned()).collect());
@@ -145,7 +151,7 @@ fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone(mode: Mode) {
     serve_tcp(first, 8080, "first");
     serve_tcp(second, 8080, "second");
 
-    // No endpoint: refused, from a pod and from the node itself.
+    // Without endpoints, connections are refused, both from a Pod and from the node itself.
     proxy.sync(&state("", "TCP", &[]));
     assert!(refused(client.ask(SERVICE, 80)), "from a pod");
     assert!(refused(machine.node.ask(SERVICE, 80)), "from the node");
@@ -155,13 +161,13 @@ fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone(mode: Mode) {
     for asker in [client, &*machine.node, &machine.neighbour, first] {
         assert_eq!(answers(asker, SERVICE, 80, 40), ["first", "second"]);
     }
-    // A pod's address is seen by the endpoint, another's is masqueraded.
+    // The endpoint sees a Pod's own address. Other clients are masqueraded.
     assert!(client.ask(SERVICE, 80).unwrap().ends_with(&format!(" {}", pod_ip(2))));
     assert!(machine.neighbour.ask(SERVICE, 80).unwrap().ends_with(&format!(" {GATEWAY}")));
     // A port that the Service does not have.
     assert!(refused(client.ask(SERVICE, 81)));
 
-    // An endpoint is removed while traffic flows: no connection fails, and none that begins afterwards goes there.
+    // An endpoint is removed under traffic. No connection fails, and no later connection reaches it.
     let (stop, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let (stopped, count) = (Arc::clone(&stop), Arc::clone(&answered));
     let traffic = client.spawn(move || {
@@ -192,7 +198,7 @@ fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone(mode: Mode) {
     // A pod that is the only endpoint reaches itself.
     assert_eq!(answers(second, SERVICE, 80, 5), ["second"]);
 
-    // The Service goes: its address leads nowhere, and the table is as if it had never been.
+    // After the Service is deleted, its address is unreachable and none of its rules remain.
     proxy.sync(&serde_saphyr::from_str("{}").unwrap());
     assert!(unserved(client));
 }
@@ -214,7 +220,8 @@ fn node_ports_and_the_clients_address(mode: Mode) {
     let answer = machine.neighbour.ask(NODE, 30080).unwrap();
     assert_eq!(answer, format!("server {NEIGHBOUR}"), "the client's address is kept");
 
-    // The endpoint is on another node (it is not, so that it answers): dropped for others, served for our own.
+    // The endpoint is declared on another node, but runs here so that it responds. External traffic is dropped, and
+    // traffic from this node and its Pods is served.
     let elsewhere = format!("{{addresses: [{}], conditions: {{ready: true}}, nodeName: node-2}}", pod_ip(0));
     proxy.sync(&state_of(", type: NodePort, externalTrafficPolicy: Local", "TCP", &elsewhere));
     assert!(dropped(&machine.neighbour, NODE, 30080, NODE), "dropped for others");
@@ -238,10 +245,10 @@ fn a_client_stays_with_its_endpoint(mode: Mode) {
     proxy.sync(&state(spec, "TCP", &[0, 1]));
     let chosen = answers(client, SERVICE, 80, 20);
     assert_eq!(chosen.len(), 1, "{chosen:?}");
-    // An unrelated change does not make it forget.
+    // An unrelated change preserves the affinity.
     proxy.sync(&state(", sessionAffinity: ClientIP, externalIPs: [203.0.113.5]", "TCP", &[0, 1]));
     assert_eq!(answers(client, SERVICE, 80, 20), chosen);
-    // When its endpoint goes it gets another.
+    // When its endpoint is removed, the client gets another.
     let (left, name) = if chosen == ["first"] { (1, "second") } else { (0, "first") };
     proxy.sync(&state(spec, "TCP", &[left]));
     assert_eq!(answers(client, SERVICE, 80, 5), [name]);
@@ -259,7 +266,7 @@ fn udp_follows_the_endpoints(mode: Mode) {
         socket.send(b"?")?;
         socket.recv(&mut buffer).map(|length| String::from_utf8_lossy(&buffer[..length]).into_owned())
     };
-    // One socket all along, as a DNS client has it.
+    // Uses one socket throughout, as a DNS client does.
     proxy.sync(&state("", "UDP", &[]));
     assert!(refused(answer()));
     proxy.sync(&state("", "UDP", &[0]));
@@ -354,4 +361,24 @@ fn changes_by_others_are_seen_and_undone() {
         assert_eq!(answers(client, SERVICE, 80, 3), ["server"]);
     }
     assert!(proxy.verify() && proxy.verify(), "nothing changed since");
+}
+
+#[tokio::test]
+async fn the_rules_converge_after_a_panic() {
+    let machine = Machine::new(2);
+    let [server, client] = &machine.pods[..] else { panic!("two pods") };
+    serve_tcp(server, 8080, "server");
+    let (namespace, world) = (machine.node.path(), world(&state("", "TCP", &[0])));
+    let actor = SyncActor::spawn(move || {
+        netns::enter(&namespace);
+        Syncer::new(options("kube-proxy-test"), world.clone(), Duration::from_secs(600), Progress::default())
+    });
+    let sync = async || actor.send(SyncRules { wakes: Wakes::default(), rewrite: false }).await.unwrap().unwrap();
+    assert_eq!((sync().await, sync().await), (1, 0));
+
+    // The panic may have left the kernel in any state, so the new actor writes all rules.
+    actor.inject_panic().await;
+    assert!(machine.node.run(|| Command::new("nft").args(["flush", "ruleset"]).status().unwrap()).success());
+    assert_eq!((sync().await, sync().await), (1, 0));
+    assert_eq!(answers(client, SERVICE, 80, 1), ["server"]);
 }

@@ -10,6 +10,7 @@ use trireme_database::Location;
 use super::*;
 use crate::feed::{Author, Entry};
 use crate::model::{Action, AuditRecord, Origin};
+use crate::writer::{Append, Writer};
 
 const SECOND: i64 = 1_000_000;
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -86,6 +87,24 @@ async fn a_batch_from_a_stale_cursor_adds_nothing() {
     assert!(matches!(db.append(&cursor, changes(), SECOND).await, Err(Error::CursorMoved)));
     assert_eq!(db.cursor().await.unwrap(), moved);
     assert_eq!(fixture.revisions("a", all()).await, (1..=85).rev().collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn the_writer_continues_at_its_cursor_after_a_panic() {
+    let fixture = Fixture::with(Vec::new()).await;
+    let writer =
+        Writer::start(fixture.db.clone(), Retention { age: Duration::from_hours(100 * 365 * 24), bytes: 1 << 30 });
+    let append = async |cursor, revision| {
+        let batch = batch(vec![entry(Action::Updated, "a", revision)]);
+        writer.send(Append { cursor, batch }).await.unwrap()
+    };
+    let start = fixture.db.cursor().await.unwrap();
+    append(start.clone(), 1).await.unwrap();
+    writer.inject_panic().await;
+    // A batch whose response was lost in the panic is not recorded twice.
+    assert!(matches!(append(start, 1).await, Err(Error::CursorMoved)));
+    append(fixture.db.cursor().await.unwrap(), 2).await.unwrap();
+    assert_eq!(fixture.revisions("a", all()).await, [2, 1]);
 }
 
 #[tokio::test]

@@ -59,6 +59,11 @@ async fn wait_until_voter(cluster: &Cluster, i: usize) {
     poll::found("the member votes", TIMEOUT, votes).await.unwrap();
 }
 
+/// An election may cause another error first, but no attempt may succeed.
+async fn assert_rejected(attempt: impl AsyncFn() -> Answer<()>, expected: &str) {
+    poll::found(expected, TIMEOUT, async || (message(attempt().await) == expected).then_some(())).await.unwrap();
+}
+
 fn message<T: std::fmt::Debug>(result: Answer<T>) -> String {
     result.unwrap_err().message().to_owned()
 }
@@ -87,7 +92,7 @@ async fn one_member_grows_to_three_under_load_and_is_then_removed() {
     let second = cluster.client(1);
     cluster.configure_joiner();
     let learner = add_member(&cluster, &second, 2, true).await;
-    assert_eq!(message(promote(&second, learner).await), NOT_IN_SYNC);
+    assert_rejected(async || promote(&second, learner).await, NOT_IN_SYNC).await;
     cluster.restart(&[2]).await;
     assert!(cluster.client(2).status().await.unwrap().is_learner);
     until_listed(&second, async || drop(promote(&second, learner).await), |m| m.iter().all(|m| !m.is_learner)).await;
@@ -115,11 +120,7 @@ async fn a_dead_member_is_replaced_and_another_moves() {
     cluster.wait_until_recorded(2).await;
     cluster.kill(2);
     cluster.wipe(2);
-    let rejects = async || {
-        let error = remove(&client, healthy).await.unwrap_err();
-        (error.message() == "etcdserver: unhealthy cluster").then_some(())
-    };
-    poll::found("the rejection of an unsafe removal", TIMEOUT, rejects).await.unwrap();
+    assert_rejected(async || remove(&client, healthy).await, "etcdserver: unhealthy cluster").await;
 
     remove_member(&client, dead).await;
     let replacement = add_member(&cluster, &client, 2, false).await;

@@ -139,3 +139,30 @@ impl Handler<Retain> for Allocator {
         AtomicResponse::new(Box::pin(async move { table.run(repair).await }.into_actor(self)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::from_json;
+
+    #[tokio::test]
+    async fn allocations_survive_a_panic() {
+        let directory = tempfile::tempdir().unwrap();
+        let url = format!("sqlite:{}", directory.path().join("cloud.db").display());
+        let database = DatabaseArgs { database_url: Some(url), database_password_file: None };
+        let services = Store::of(Vec::new(), Vec::<Service>::new());
+        let allocator = Allocator::start("10.0.0.0/29".parse().unwrap(), &database, services).unwrap();
+        let allocate = async |name: &str| {
+            let metadata = json!({"namespace": "default", "name": name, "uid": name});
+            let service = from_json(&json!({"metadata": metadata, "spec": {"type": "LoadBalancer"}}));
+            allocator.send(Allocate(service)).await.unwrap().unwrap().address
+        };
+        let first = allocate("a").await;
+        // No Service shows the address in its status yet, so only the database remembers it.
+        allocator.inject_panic().await;
+        assert_ne!(allocate("b").await, first);
+        assert_eq!(allocate("a").await, first);
+    }
+}
