@@ -4,6 +4,8 @@ name: trireme
 
 x-service: &service
   restart: unless-stopped
+  # Eight times a node's weight, so that a burst of Pod starts does not starve the control plane.
+  cpu_shares: &priority 8192
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -120,6 +122,7 @@ services:
   # The watch event bus. Store members publish, API servers listen, and nobody else gets on it.
   nats:
     image: nats:2.12.1-alpine
+    cpu_shares: *priority
     environment: *direct
     restart: unless-stopped
     read_only: true
@@ -197,6 +200,7 @@ services:
   # One address for all API servers, and the way from the host to the published node ports.
   balancer:
     image: haproxy:3.2.26-alpine
+    cpu_shares: *priority
     environment: *direct
     restart: unless-stopped
     read_only: true
@@ -500,6 +504,48 @@ services:
     deploy:
       replicas: 0
 
+  # docker compose run --rm -T backup > cluster.backup. See docs/backup.md.
+  backup: &backup
+    <<: *service
+    image: trireme.local/pki:0.1.0
+    profiles: [manual]
+    restart: "no"
+    # The log would hold a copy of the backup.
+    logging:
+      driver: none
+    environment: [TRIREME_BACKUP_PASSPHRASE]
+    entrypoint: &backup-command
+      - trireme
+      - backup
+      - --endpoints=https://store-1:2379,https://store-2:2379,https://store-3:2379
+      - --pki-dir=/pki
+    command: ["-"]
+    volumes: ["pki:/pki:ro"]
+
+  # Into empty volumes: docker compose run --rm -T restore < cluster.backup
+  restore:
+    <<: *backup
+    build:
+      target: pki
+    network_mode: none
+    entrypoint: [trireme, restore, "-", --pki-dir=/pki, "--data-dirs=/members/1/store,/members/2/store,/members/3/store"]
+    command: []
+    volumes: ["pki:/pki", "store-1:/members/1", "store-2:/members/2", "store-3:/members/3"]
+
+  # docker compose up --detach scheduled-backup
+  scheduled-backup:
+    <<: *service
+    image: trireme.local/pki:0.1.0
+    profiles: [backup]
+    init: true
+    # It writes to a directory of the host, whoever owns that.
+    user: root
+    cap_add: [DAC_OVERRIDE]
+    environment: [TRIREME_BACKUP_PASSPHRASE]
+    entrypoint: *backup-command
+    command: [/backups, "--every=${TRIREME_BACKUP_EVERY:-1h}", "--keep=${TRIREME_BACKUP_KEEP:-24}"]
+    volumes: ["pki:/pki:ro", "${TRIREME_BACKUP_DIR:-./backups}:/backups:z"]
+
 # Nodes have the addresses of x.x.255.0/27, whichever container they live in, and Pods those of x.x.128.0/18, for which their nodes
 # answer: so API servers reach them without a route. Docker gives out the lower half.
 networks:
@@ -519,7 +565,7 @@ volumes:
   instances:
   traces:
   postgres:
-  # Authorities and the administrator's kubeconfig. Only `pki` sees it.
+  # Authorities and the administrator's kubeconfig. Only `pki` and the backup services see it.
   pki:
   pki-store-1:
   pki-store-2:

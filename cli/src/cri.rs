@@ -95,7 +95,7 @@ async fn remove(
     Ok(())
 }
 
-/// How many seconds a container is given.
+/// A container's grace period in seconds.
 fn grace(annotations: &HashMap<String, String>) -> i64 {
     let most = GRACE.as_secs().cast_signed();
     annotations.get(OWN_GRACE).and_then(|own| own.parse().ok()).map_or(most, |own: i64| own.clamp(0, most))

@@ -23,6 +23,7 @@
 mod access;
 mod admin;
 mod audit;
+mod backup;
 mod bus;
 mod cgroup;
 mod completions;
@@ -43,6 +44,7 @@ mod program;
 mod ready;
 mod relay;
 mod request;
+mod restore;
 mod setting;
 mod shell;
 mod stages;
@@ -73,11 +75,15 @@ enum Command {
     Status(status::Options),
     /// Stops a cluster and removes its networks and mounts. Its data is preserved.
     Down(down::Options),
-    /// Runs one node in the foreground: a container that is a machine of its own.
+    /// Saves a running cluster's objects and keys in one file, once or on a schedule.
+    Backup(backup::Options),
+    /// Prepares a new cluster from a backup.
+    Restore(restore::Options),
+    /// Runs a node's services in the foreground, as the entry point of a node container.
     Node(node::Options),
-    /// Makes the keys and certificates of a cluster.
+    /// Creates or renews the keys and certificates of a cluster.
     Pki(pki::Options),
-    /// Manage container images without a registry.
+    /// Manages container images without a registry.
     #[command(subcommand)]
     Image(images::command::Command),
     /// Explains which component is blocking an object, with evidence.
@@ -110,6 +116,8 @@ fn main() -> ExitCode {
         Command::Completions(options) => completions::run(&options, &<Cli as clap::CommandFactory>::command()),
         Command::Relay(options) => relay::run(&options),
         Command::Down(options) => down::run(&options),
+        Command::Backup(options) => backup::run(&options),
+        Command::Restore(options) => restore::run(&options),
         Command::Node(options) => node::run(&options),
         Command::Image(command) => images::command::run(&command),
         Command::Pki(options) => pki::run(&options),

@@ -8,7 +8,7 @@ use std::{
     os::unix::ffi::OsStrExt as _,
     os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
@@ -31,6 +31,8 @@ const MARK: &str = "TRIREME_STATE_DIR";
 /// Variables that refer to the caller's session. containerd and runc create temporary files in `XDG_RUNTIME_DIR`, which
 /// is deleted at logout.
 const SESSION_VARIABLES: [&str; 3] = ["XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS", "NOTIFY_SOCKET"];
+/// The niceness of a high-priority process, which then gets three times the CPU share of a normal one.
+const HIGH_PRIORITY: &str = "-5";
 /// The polling interval.
 pub(crate) const POLL: Duration = Duration::from_millis(20);
 
@@ -47,6 +49,8 @@ pub(crate) struct Process {
     pub(crate) environment: Vec<(String, String)>,
     /// The network namespace it runs in, `None` for this machine's.
     pub(crate) namespace: Option<String>,
+    /// Whether it gets the CPU before containerd and the Pods do. Needs root.
+    pub(crate) high_priority: bool,
     /// Its readiness check.
     pub(crate) ready: Ready,
 }
@@ -123,14 +127,7 @@ impl Process {
             .mode(0o600)
             .open(&log)
             .with_context(|| log.display().to_string())?;
-        let mut command = match &self.namespace {
-            Some(namespace) => {
-                let mut command = program::command("nsenter");
-                command.arg(format!("--net=/run/netns/{namespace}")).arg("--").arg(&self.program);
-                command
-            }
-            None => program::command(&self.program),
-        };
+        let mut command = self.command();
         for name in SESSION_VARIABLES {
             command.env_remove(name);
         }
@@ -159,6 +156,21 @@ impl Process {
         };
         state::write_json(&file(state, &self.name), &record)?;
         Ok(true)
+    }
+
+    /// The binary, behind the wrappers that set its priority and namespace. Each wrapper keeps the pid.
+    fn command(&self) -> Command {
+        let mut wrappers = Vec::new();
+        if self.high_priority {
+            wrappers.extend(["nice", "-n", HIGH_PRIORITY].map(str::to_owned));
+        }
+        if let Some(namespace) = &self.namespace {
+            wrappers.extend(["nsenter".to_owned(), format!("--net=/run/netns/{namespace}"), "--".to_owned()]);
+        }
+        let Some((first, arguments)) = wrappers.split_first() else { return program::command(&self.program) };
+        let mut command = program::command(first);
+        command.args(arguments).arg(&self.program);
+        command
     }
 
     /// Returns how the running process differs from this specification; `None` if it matches or is not running.
@@ -369,6 +381,7 @@ mod tests {
             arguments: vec![argument.into()],
             environment: vec![],
             namespace: None,
+            high_priority: false,
             ready: Ready::Tcp(1),
         }
     }

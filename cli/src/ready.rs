@@ -88,6 +88,7 @@ mod tests {
             arguments: vec!["600".into()],
             environment: vec![],
             namespace: None,
+            high_priority: false,
             ready: Ready::Tcp(1),
         };
         sleeper.start(&state).unwrap();

@@ -68,6 +68,7 @@ mod tests {
             arguments: vec![argument.to_owned(), "--leader-elect=true".to_owned()],
             environment: vec![],
             namespace: None,
+            high_priority: false,
             ready: Ready::Tcp(1),
         }
     }

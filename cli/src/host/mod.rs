@@ -82,9 +82,11 @@ pub(crate) fn ensure_bridge(instance: &Instance) -> anyhow::Result<()> {
     std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("failed to enable IPv4 forwarding")?;
     let table = table(instance);
     let [a, b, c] = instance.network;
+    // The last is the bridge of node 1's Pods, when that node uses the host network.
+    let within_host = format!("\"{bridge}\", \"lo\", \"trireme-{}\"", instance.id);
     let rules = format!(
         "table ip {table} {{}}\nflush table ip {table}\ntable ip {table} {{\n\
-         chain out {{ type nat hook postrouting priority 100; ip saddr {a}.{b}.{c}.0/24 oifname != {{ \"{bridge}\", \"lo\" }} masquerade; }}\n}}\n"
+         chain out {{ type nat hook postrouting priority 100; ip saddr {a}.{b}.{c}.0/24 oifname != {{ {within_host} }} masquerade; }}\n}}\n"
     );
     apply_rules(&rules)
 }

@@ -15,11 +15,11 @@ use crate::{state::State, terminal};
 /// The subcommands of `trireme image`.
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
-    /// Load local images onto every node, including nodes that start later.
+    /// Loads local images onto every node, including nodes that start later.
     ///
     /// The target is the cluster running in ./.trireme, or else the Docker Compose cluster.
     Load(Load),
-    /// Write the built-in pause and echo images to a directory as OCI archives.
+    /// Writes the built-in pause and echo images to a directory as OCI archives.
     Export {
         /// The directory, which is created if necessary.
         directory: PathBuf,

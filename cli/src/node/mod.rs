@@ -51,7 +51,7 @@ pub(crate) struct Options {
     /// Directory that all nodes of the pool share; each has a subdirectory.
     #[arg(long, default_value = "/var/lib/trireme")]
     dir: PathBuf,
-    /// Keys and kubeconfigs, as `trireme pki --node-pool` makes them.
+    /// Directory with the keys and kubeconfigs from `trireme pki --node-pool`.
     #[arg(long, default_value = "/pki")]
     pki: PathBuf,
     /// The API server's gRPC endpoint, such as `https://api:6444`; without it, the kubeconfigs' server.
@@ -82,7 +82,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     machine::share_mounts()?;
     machine::make_room_for_cgroups()?;
     machine::take_address(address)?;
-    terminal::line(format_args!("this is {name} at {address}"))?;
+    terminal::line(format_args!("starting node {name} at {address}"))?;
     let parts = parts(options, &name, address)?;
     if let Some(directory) = &options.instances_dir {
         inventory::register(directory, &name, inventory::Entry { address, proxy_health_port: parts.ports.proxy })?;

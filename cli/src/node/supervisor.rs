@@ -91,6 +91,7 @@ mod tests {
             arguments: vec!["-c".into(), script],
             environment: vec![],
             namespace: None,
+            high_priority: false,
             ready: Ready::Tcp(1),
         }
     }

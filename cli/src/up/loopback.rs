@@ -48,6 +48,7 @@ pub(super) fn relay(plan: &Plan<'_>, options: &Options) -> anyhow::Result<Option
         arguments,
         environment: Vec::new(),
         namespace: None,
+        high_priority: false,
         ready: Ready::Tcp(port),
     }))
 }

@@ -39,7 +39,12 @@ use self::{
     services::Plan,
     store_identity::StoreIdentity,
 };
-pub(crate) use self::{node::cleanups, options::Options, place::release_host_network};
+pub(crate) use self::{
+    node::cleanups,
+    options::{Options, members as store_members},
+    place::release_host_network,
+    services::store_port,
+};
 use crate::{
     admin::{self, Admin},
     host, images, lock, multicall,
@@ -246,6 +251,13 @@ fn instance(state: &State, options: &Options, on_node: bool, holder: &Path) -> a
     Ok(instance)
 }
 
+/// Records a restored instance. It counts as having been up, so that no examples are applied to it.
+pub(crate) fn record_restored(state: &State, store_members: u8) -> anyhow::Result<()> {
+    let (id, nodes) = (state.id(), BTreeMap::new());
+    let network = free_network(&id, None)?;
+    state.write_instance(&Instance { version: VERSION, id, network, store_members, nodes, was_up: true })
+}
+
 /// A /24 of 10.200.0.0/13 that no interface uses: `preferred`, else the next one from a start that the ID selects.
 fn free_network(id: &str, preferred: Option<[u8; 3]>) -> anyhow::Result<[u8; 3]> {
     let taken = host::addresses().unwrap_or_default();
@@ -371,6 +383,7 @@ mod tests {
             arguments: vec!["600".to_owned()],
             environment: vec![],
             namespace: None,
+            high_priority: false,
             ready: Ready::Tcp(1),
         }
     }

@@ -111,6 +111,8 @@ impl<'a> Node<'a> {
         let mut kubelet = self.parts()?.kubelet(has_cloud_controller);
         let resolv_conf = super::loopback::write_resolv_conf(self.plan)?;
         kubelet.arguments.extend(resolv_conf.map(|file| format!("--resolv-conf={}", file.display())));
+        // It sends the node's heartbeats.
+        kubelet.high_priority = true;
         Ok(self.inside(kubelet))
     }
 

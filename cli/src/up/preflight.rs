@@ -162,6 +162,7 @@ mod tests {
             arguments: vec![flag.into()],
             environment: vec![],
             namespace: None,
+            high_priority: false,
             ready: Ready::Tcp(1),
         };
         let check = |flag: &str, line: &[&str]| {

@@ -85,8 +85,14 @@ impl Plan<'_> {
             arguments,
             environment: Vec::new(),
             namespace: None,
+            high_priority: self.has_nodes(),
             ready,
         }
+    }
+
+    /// Without nodes no Pods compete for the CPU, and `up` may lack the privilege to raise a priority.
+    fn has_nodes(&self) -> bool {
+        !self.instance.nodes.is_empty()
     }
 
     /// The flags of every service.
@@ -116,6 +122,7 @@ impl Plan<'_> {
             arguments: vec![format!("--config={}", file.display())],
             environment: Vec::new(),
             namespace: None,
+            high_priority: self.has_nodes(),
             ready: Ready::Tcp(port),
         })
     }
