@@ -24,6 +24,8 @@ jobs:
           - { name: situations, suites: situations }
           - { name: nodes, suites: "system,cgroup-v2,e2e", root: true }
           - { name: compose, suites: compose, root: true }
+          - { name: conformance, suites: conformance-pods, root: true }
+          - { name: slow, suites: slow, root: true }
     env:
       CARGO_INCREMENTAL: "0"
       SUITES: ${{ matrix.suites }}
@@ -37,7 +39,7 @@ jobs:
           check-latest: true
           cache: false
       - uses: mamba-org/setup-micromamba@v2
-        if: matrix.name == 'compose'
+        if: matrix.name == 'compose' || matrix.name == 'slow'
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
         with:

@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# Usage: build-images.sh DIR
+# Usage: build-images.sh DIR [all|sample]
 #
 # Builds stand-ins for the conformance tests' images from Go modules and Debian packages into DIR/img/oci, so that no registry
 # is needed. Finished steps are not repeated. Needs root on x86-64 Debian, with go, gcc, make, bzip2 and debootstrap.
+# `sample` leaves out three Go programs that take long to compile, and that the tests of sample.txt do not use.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(mkdir -p "${1:?usage: build-images.sh DIR}" && cd "$1" && pwd)
+set=${2:-all}
 export GOFLAGS="-mod=mod -buildvcs=false -trimpath" CGO_ENABLED=0
 
 missing() { [ ! -e "$dir/$1" ]; }
@@ -30,10 +32,12 @@ for package in agnhost nonewprivs resource-consumer resource-consumer/consume-cp
         go build -ldflags "-s -w" -o "$dir/bin/${package##*/}" "k8s.io/kubernetes/test/images/$package"
     fi
 done
-build_go_tool coredns github.com/coredns/coredns v1.15.0
-build_go_tool sample-apiserver k8s.io/sample-apiserver v0.29.2
-build_go_tool etcd go.etcd.io/etcd/server/v3 v3.7.3
-build_go_tool etcdctl go.etcd.io/etcd/etcdctl/v3 v3.7.3
+if [ "$set" = all ]; then
+    build_go_tool coredns github.com/coredns/coredns v1.15.0
+    build_go_tool sample-apiserver k8s.io/sample-apiserver v0.29.2
+    build_go_tool etcd go.etcd.io/etcd/server/v3 v3.7.3
+    build_go_tool etcdctl go.etcd.io/etcd/etcdctl/v3 v3.7.3
+fi
 if missing bin/pause; then
     gcc -Os -static -s -o "$dir/bin/pause" "$kubernetes/build/pause/linux/pause.c"
 fi
@@ -68,3 +72,4 @@ if missing bin/busybox; then
 fi
 
 python3 -B "$here/images.py" "$dir" "$kubernetes/test/images"
+touch "$dir/img/sample.done" "$dir/img/$set.done"

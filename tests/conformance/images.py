@@ -50,9 +50,13 @@ class Builder:
     def _binary(self, name: str, path: str = "", mode: int = 0o755) -> Entry:
         return file(path or name, self._binaries / name, mode)
 
+    def _optional(self, name: str, path: str = "") -> list[Entry]:
+        """A binary that only the complete set of images has."""
+        return [self._binary(name, path)] if (self._binaries / name).exists() else []
+
     def _scratch_images(self) -> None:
         layer, image = self._layout.layer, self._layout.image
-        apiserver = layer(directory("tmp", 0o1777), self._binary("sample-apiserver"))
+        apiserver = layer(directory("tmp", 0o1777), *self._optional("sample-apiserver"))
         image(f"{E2E}/sample-apiserver:1.29.2", [apiserver], ["/sample-apiserver"])
         image(f"{REGISTRY}/pause:3.10.2", [layer(self._binary("pause"))], ["/pause"], user="65535:65535")
 
@@ -74,7 +78,7 @@ class Builder:
         )
         image(f"{E2E}/busybox:1.37.0-2", [busybox], cmd=["sh"])
         image(f"{E2E}/nonroot:1.5", [busybox], cmd=["sh"], user="1234")
-        binaries = [self._binary(name, f"usr/local/bin/{name}") for name in ("etcd", "etcdctl")]
+        binaries = [*self._optional("etcd", "usr/local/bin/etcd"), *self._optional("etcdctl", "usr/local/bin/etcdctl")]
         etcd = layer(directory("usr/local"), directory("usr/local/bin"), *binaries)
         image(f"{REGISTRY}/etcd:3.7.0-0", [busybox, etcd], cmd=["etcd"])
 
@@ -83,7 +87,7 @@ class Builder:
         nginx = layer(file("usr/share/nginx/html/index.html", NGINX_PAGE), file("etc/nginx/nginx.conf", NGINX_CONFIG))
         for tag in ("1.27.0-2", "1.28.0-2"):
             image(f"{E2E}/nginx:{tag}", [debian, nginx], cmd=["nginx", "-g", "daemon off;"], ports=[80])
-        image(f"{E2E}/glibc-dns-testing:2.1.1", [debian, layer(self._binary("coredns"))], cmd=["bash"])
+        image(f"{E2E}/glibc-dns-testing:2.1.1", [debian, layer(*self._optional("coredns"))], cmd=["bash"])
         setuid = layer(self._binary("nonewprivs", "usr/local/bin/nnp", 0o6755))
         image(f"{E2E}/nonewprivs:1.4", [debian, setuid], cmd=["nnp"])
         consumer = layer(self._binary("resource-consumer", "consumer"), self._binary("consume-cpu"))
@@ -96,7 +100,7 @@ class Builder:
             symlink("agnhost-2", "agnhost"),
             directory("uploads", 0o777),
             *(file(name, self._sources / "agnhost/porter" / name) for name in ("localhost.crt", "localhost.key")),
-            self._binary("coredns"),
+            *self._optional("coredns"),
             symlink("usr/local/bin/iperf", "/usr/bin/iperf"),
             file("etc/passwd", (self._debian / "etc/passwd").read_bytes() + AGNHOST_PASSWD),
             file("etc/group", (self._debian / "etc/group").read_bytes() + AGNHOST_GROUP),

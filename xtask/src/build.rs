@@ -7,7 +7,7 @@ use crate::{
     run::{cargo, run},
 };
 
-/// How to compile.
+/// The build profile.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Profile {
     /// Quick to build.
@@ -17,7 +17,7 @@ pub(crate) enum Profile {
 }
 
 impl Profile {
-    /// Where cargo puts what it builds.
+    /// Cargo's output directory for this profile.
     pub(crate) fn folder(self) -> PathBuf {
         paths::target().join(match self {
             Self::Dev => "debug",
@@ -26,10 +26,10 @@ impl Profile {
     }
 }
 
-/// The profile that tests run: assertions on, and built in a third of the time.
+/// The profile that tests use. It has assertions enabled and builds in a third of the time.
 pub(crate) const TESTED: Profile = Profile::Dev;
 
-/// Builds everything that can be built, tests included: what the tests then run.
+/// Builds all targets that the tests run, including the tests themselves.
 pub(crate) fn everything() -> anyhow::Result<()> {
     run(cargo().args(["build", "--locked", "--workspace", "--all-targets"]))
 }

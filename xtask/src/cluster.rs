@@ -1,4 +1,4 @@
-//! A cluster of the tested build, in a folder of its own.
+//! A cluster of the build under test, in its own directory.
 
 use std::{
     ffi::OsStr,
@@ -13,17 +13,17 @@ use crate::{
     run::{command, run},
 };
 
-/// What one `trireme up` started. It is taken down when dropped.
+/// A cluster started by `trireme up`. It is stopped on drop.
 pub(crate) struct Cluster {
     folder: tempfile::TempDir,
     program: PathBuf,
 }
 
 impl Cluster {
-    /// `trireme up ARGUMENTS` without the examples.
+    /// Runs `trireme up ARGUMENTS` without the examples.
     ///
     /// # Errors
-    /// Nothing is built, or something does not come up.
+    /// The binaries are not built, or a component fails to start.
     pub(crate) fn up(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<Self> {
         let cluster = Self { folder: tempfile::tempdir()?, program: build::TESTED.folder().join("trireme") };
         if !cluster.program.exists() {
@@ -35,7 +35,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// A folder that goes with the cluster.
+    /// A directory that is removed with the cluster.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }

@@ -1,9 +1,9 @@
-//! `cargo xtask facts`: makes `crates/kinds/facts.txt` from the Go types of Kubernetes.
+//! `cargo xtask facts`: generates `crates/kinds/facts.txt` from the Go types of Kubernetes.
 //!
-//! The types of the modules k8s.io/{api,apimachinery,apiextensions-apiserver,kube-aggregator} are read where Go keeps
-//! them (`go mod download` fetches them once): field names, types and numbers stand in the struct tags, list types, keys
-//! and defaults in the markers of the comments. Only these facts are taken. The notation is told in
-//! `crates/kinds/src/facts.rs`.
+//! The types of the modules k8s.io/{api,apimachinery,apiextensions-apiserver,kube-aggregator} are read from Go's module
+//! cache (`go mod download` fetches them once). Field names, types and numbers come from the struct tags, and list
+//! types, keys and defaults from the comment markers. Only these facts are taken. `crates/kinds/src/facts.rs` describes
+//! the notation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -17,10 +17,10 @@ mod render;
 
 /// The release of the modules.
 const VERSION: &str = "v0.37.2";
-/// The modules that hold the types of what is served.
+/// The modules that define the served types.
 const MODULES: [&str; 4] =
     ["k8s.io/api", "k8s.io/apimachinery", "k8s.io/apiextensions-apiserver", "k8s.io/kube-aggregator"];
-/// The packages whose kinds are served; what they refer to is followed.
+/// The packages whose kinds are served. The types that they refer to are included.
 const SERVED: [&str; 26] = [
     "k8s.io/api/admissionregistration/v1",
     "k8s.io/api/apidiscovery/v2",
@@ -50,7 +50,7 @@ const SERVED: [&str; 26] = [
     "k8s.io/apimachinery/pkg/apis/meta/v1beta1",
 ];
 
-/// Makes the table anew.
+/// Regenerates the table.
 pub(crate) fn run() -> Result<()> {
     let source = Modules::download()?;
     let mut packages = go::Packages::new(&source);
@@ -72,7 +72,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Where the sources lie.
+/// The source directories of the modules.
 pub(crate) struct Modules {
     roots: BTreeMap<&'static str, PathBuf>,
 }
@@ -82,7 +82,7 @@ impl Modules {
         let mut roots = BTreeMap::new();
         for module in MODULES {
             let wanted = format!("{module}@{VERSION}");
-            // Outside this repository, so that no go.mod is asked for.
+            // Run outside this repository, so that no go.mod is required.
             let output = Command::new("go")
                 .args(["mod", "download", "-json", &wanted])
                 .current_dir(std::env::temp_dir())
@@ -96,7 +96,7 @@ impl Modules {
         Ok(Self { roots })
     }
 
-    /// The Go files of a package, tests aside.
+    /// The Go files of a package, excluding tests.
     fn files(&self, package: &str) -> Result<Vec<PathBuf>> {
         let Some((module, root)) =
             self.roots.iter().find(|(m, _)| package.strip_prefix(**m).is_some_and(|rest| rest.starts_with('/')))

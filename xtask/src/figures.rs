@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: the release build, measured from outside.
+//! `cargo xtask bench`: black-box benchmarks of the release build.
 
 use crate::{
     build::{self, Profile},
@@ -7,14 +7,14 @@ use crate::{
     tools,
 };
 
-/// Builds what is missing and prints the tables that `arguments` ask for (`node` if nothing).
+/// Builds what is missing and prints the tables that `arguments` select (`node` by default).
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     let asks = arguments.iter().any(|word| matches!(word.as_str(), "help" | "--help" | "-h"));
     if arguments.first().is_some_and(|what| what == "api") && !asks {
         return beside_kubernetes(arguments);
     }
     build::services(Profile::Release)?;
-    // With the features that the workspace has: what was built for the tests is used again.
+    // Use the workspace's feature set, so that the test build is reused.
     execute(cargo().args(["build", "--locked", "--workspace", "--bin", "figures"]))?;
     let mut figures = command(paths::target().join("debug/figures"));
     if arguments.is_empty() {
@@ -23,10 +23,10 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     execute(figures.args(arguments).env("TRIREME_BIN", Profile::Release.folder()))
 }
 
-/// The same with etcd and kube-apiserver at hand, which are built the first time.
+/// Runs the benchmark with etcd and kube-apiserver, which are built on first use.
 fn beside_kubernetes(arguments: &[String]) -> anyhow::Result<()> {
     build::services(Profile::Release)?;
-    // What makes the load shares the cores with what is measured: it is to take little of them.
+    // The load generator shares the CPUs with the servers, so it must use little of them.
     execute(cargo().args(["build", "--locked", "--release", "--package", "trireme-load-tests"]))?;
     [tools::ETCD, tools::KUBE_APISERVER].iter().try_for_each(tools::GoProgram::ensure)?;
     let mut figures = command(Profile::Release.folder().join("figures"));

@@ -11,7 +11,7 @@ use crate::{
 };
 
 const CARGO_FUZZ: &str = "0.13.1";
-/// What the threads of a service have, in bytes.
+/// The stack size of a service's threads, in bytes.
 const STACK: usize = 128 << 20;
 
 /// What to fuzz, and how long.
@@ -27,13 +27,13 @@ pub(crate) struct Options {
     dev: bool,
 }
 
-/// Runs one target after the other. What they find worth keeping stays in `fuzz/corpus` for the next time.
+/// Runs the targets in turn. Interesting inputs stay in `fuzz/corpus` for the next run.
 ///
 /// # Errors
-/// Something can't be built, or a target fails: its input is in `fuzz/artifacts` then.
+/// The build fails, or a target fails, in which case its input is in `fuzz/artifacts`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let (program, folder) = (tools::cargo_install("cargo-fuzz", CARGO_FUZZ)?, paths::root().join("fuzz"));
-    // The versions that the services are built with.
+    // Use the same dependency versions as the services.
     fs::copy(paths::root().join("Cargo.lock"), folder.join("Cargo.lock")).context("Cargo.lock")?;
     let mut targets = options.targets.clone();
     if targets.is_empty() {

@@ -1,20 +1,21 @@
-//! Where things are.
+//! The paths that xtask uses.
 
 use std::path::PathBuf;
 
 /// The root of the checkout.
 pub(crate) fn root() -> PathBuf {
-    // What cargo says now: checkouts may share a target folder, and then the program may be of another one.
+    // Prefer the run-time value: checkouts may share a target directory, so this binary may have been built in another
+    // one.
     let manifest = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     PathBuf::from(manifest).parent().map_or_else(PathBuf::new, PathBuf::from)
 }
 
-/// Cargo's target folder: `$CARGO_TARGET_DIR`, else `target`.
+/// Cargo's target directory: `$CARGO_TARGET_DIR`, or else `target`.
 pub(crate) fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
-/// What is installed for this project outside the checkout: `$TRIREME_CACHE`, else `~/.cache/trireme`.
+/// The project's cache outside the checkout: `$TRIREME_CACHE`, or else `~/.cache/trireme`.
 pub(crate) fn cache() -> PathBuf {
     std::env::var_os("TRIREME_CACHE").map_or_else(
         || std::env::var_os("HOME").map_or_else(std::env::temp_dir, PathBuf::from).join(".cache/trireme"),

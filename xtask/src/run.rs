@@ -1,4 +1,4 @@
-//! Running other programs.
+//! Runs subprocesses.
 
 use std::{
     ffi::OsStr,
@@ -13,8 +13,8 @@ use crate::{host, paths};
 /// A command in the root of the checkout, with the project's tools first in its PATH.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    // What cargo tells this program of its own package is not about others: some build scripts (ring's) look at it, and what
-    // they made would be made anew whenever cargo is called by hand.
+    // Do not pass on the variables that cargo sets for xtask's own package. Some build scripts (ring's) track them, and
+    // would rerun whenever cargo is invoked directly.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|own| name.to_string_lossy().starts_with(own)) {
             command.env_remove(name);
@@ -25,7 +25,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Runs it; an error names what was run and how it ended.
+/// Runs a command. An error includes the command line and its exit status.
 pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
     let shown = command_line(command);
     let status = command.status().with_context(|| format!("cannot run {shown}"))?;
@@ -35,7 +35,7 @@ pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs it and gives back what it printed.
+/// Runs a command and returns its output.
 pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
     let shown = command_line(command);
     let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot run {shown}"))?;
@@ -45,7 +45,7 @@ pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// `cargo` as it was called for this program.
+/// The `cargo` that started xtask.
 pub(crate) fn cargo() -> Command {
     command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }

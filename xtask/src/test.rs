@@ -41,7 +41,8 @@ pub(crate) struct Options {
 impl Options {
     fn suites(&self) -> Vec<Suite> {
         let only = if self.quick { &Suite::QUICK[..] } else { &self.only };
-        let selected = |suite: &Suite| (only.is_empty() || only.contains(suite)) && !self.exclude.contains(suite);
+        let included = |suite: &Suite| if only.is_empty() { *suite != Suite::Slow } else { only.contains(suite) };
+        let selected = |suite: &Suite| included(suite) && !self.exclude.contains(suite);
         Suite::value_variants().iter().copied().filter(selected).collect()
     }
 }
@@ -146,7 +147,7 @@ pub(crate) fn drop_in(arguments: &[String]) -> anyhow::Result<()> {
 pub(crate) fn compose(arguments: &[String]) -> anyhow::Result<()> {
     Suite::Compose.prepare()?;
     build::everything()?;
-    nextest::compose(arguments)
+    nextest::compose("all()", arguments)
 }
 
 #[cfg(test)]
@@ -155,7 +156,7 @@ mod tests {
 
     #[test]
     fn suites_are_selected_in_a_fixed_order() {
-        assert_eq!(Options::default().suites(), Suite::value_variants());
+        assert_eq!([Options::default().suites(), vec![Suite::Slow]].concat(), Suite::value_variants());
         let only = Options { only: vec![Suite::E2e, Suite::Lint, Suite::E2e], ..Options::default() };
         assert_eq!(only.suites(), [Suite::Lint, Suite::E2e]);
         let quick = Options { quick: true, exclude: vec![Suite::Lint], ..Options::default() };

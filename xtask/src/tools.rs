@@ -13,14 +13,14 @@ use crate::{
     setup,
 };
 
-/// A program of a Go module.
+/// A binary from a Go module.
 pub(crate) struct GoProgram {
     name: &'static str,
     version: &'static str,
     package: &'static str,
-    /// A version that must not be chosen for one of its dependencies.
+    /// A dependency version to exclude.
     exclude: Option<&'static str>,
-    /// Of Kubernetes' own programs: the version of the modules that lie beside them in its repository.
+    /// For Kubernetes binaries, the version of the staging modules.
     staged: Option<&'static str>,
 }
 
@@ -40,16 +40,16 @@ pub(crate) const CONTAINERD: [GoProgram; 3] = [
     GoProgram::new("ctr", CONTAINERD_VERSION, "github.com/containerd/containerd/v2/cmd/ctr"),
 ];
 const CONTAINERD_VERSION: &str = "v2.4.2";
-/// Looks into a container runtime.
+/// The CLI for inspecting a container runtime.
 pub(crate) const CRICTL: GoProgram = GoProgram::new("crictl", "v1.37.0", "sigs.k8s.io/cri-tools/cmd/crictl");
-/// Keeps traces and shows them; the module has the API and not the pages.
+/// Stores and serves traces. The module includes the API but not the UI.
 pub(crate) const JAEGER: GoProgram = GoProgram::new("jaeger", "v1.76.0", "github.com/jaegertracing/jaeger/cmd/jaeger");
-/// What our store is measured against.
+/// The baseline for benchmarks of Trireme's store.
 pub(crate) const ETCD: GoProgram = GoProgram::new("etcd", "v3.7.3", "go.etcd.io/etcd/server/v3");
-/// What our API server is measured against.
+/// The baseline for benchmarks of Trireme's API server.
 pub(crate) const KUBE_APISERVER: GoProgram =
     GoProgram::of_kubernetes("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver");
-/// What our API server has to work with in place of our own services.
+/// Upstream components that must work with Trireme's API server in place of Trireme's own.
 pub(crate) const COMPONENTS: [GoProgram; 3] = [
     GoProgram::of_kubernetes("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager"),
     GoProgram::of_kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler"),
@@ -65,7 +65,7 @@ impl GoProgram {
         Self { name, version: "v1.37.2", package, exclude: None, staged: Some("v0.37.2") }
     }
 
-    /// The variable that tells tests where it is: `KUBE_SCHEDULER`.
+    /// The environment variable that passes its path to tests, such as `KUBE_SCHEDULER`.
     pub(crate) fn variable(&self) -> String {
         self.name.to_uppercase().replace('-', "_")
     }
@@ -74,15 +74,15 @@ impl GoProgram {
         paths::cache().join("tools").join(format!("{}-{}", self.name, self.version))
     }
 
-    /// Where it is once it is built.
+    /// The path of the built binary.
     pub(crate) fn path(&self) -> PathBuf {
         self.folder().join(self.name)
     }
 
-    /// Builds it unless that was done before.
+    /// Builds it unless it is already built.
     ///
     /// # Errors
-    /// There is no Go, or it fails.
+    /// Go is not installed, or the build fails.
     pub(crate) fn ensure(&self) -> anyhow::Result<()> {
         let (folder, program) = (self.folder(), self.path());
         if program.exists() {
@@ -90,7 +90,7 @@ impl GoProgram {
         }
         require_go(self.name)?;
         println!("setup: building {} into {}; this takes a few minutes", self.name, folder.display());
-        // A module of its own: programs whose module replaces others cannot be built by `go install`.
+        // Use a temporary module, because `go install` cannot build a module with `replace` directives.
         let module = tempfile::tempdir()?;
         let exclude = self.exclude.map(|version| format!("exclude {version}\n")).unwrap_or_default();
         let replaced = self.staged.map(replacements).transpose()?.unwrap_or_default();
@@ -123,17 +123,17 @@ fn kubernetes_version_flags(version: &str) -> String {
     variables.map(|(name, value)| format!(" -X k8s.io/component-base/version.{name}={value}")).collect()
 }
 
-/// The directives of a go.mod that take what Kubernetes' module has in folders beside it from modules of their own.
+/// The go.mod directives that replace Kubernetes' staging directories with the published modules.
 fn replacements(staged: &str) -> anyhow::Result<String> {
     let module = format!("k8s.io/kubernetes@{}", KUBE_APISERVER.version);
-    // Outside this repository, so that no go.mod is asked for.
+    // Run outside this repository, so that no go.mod is required.
     let told = output(command("go").args(["mod", "download", "-json", &module]).current_dir(std::env::temp_dir()))?;
     let told: serde_json::Value = serde_json::from_str(&told).context("go mod download")?;
     let file = told["GoMod"].as_str().context("go mod download names no go.mod")?;
     Ok(from_modules(&fs::read_to_string(file).with_context(|| file.to_owned())?, staged))
 }
 
-/// Of each `MODULE => ./FOLDER` in a go.mod, the same with a version in place of the folder.
+/// Rewrites each `MODULE => ./FOLDER` of a go.mod with a version in place of the directory.
 fn from_modules(theirs: &str, version: &str) -> String {
     let folders = theirs.lines().filter_map(|line| line.trim().trim_start_matches("replace ").split_once(" => ./"));
     folders.map(|(module, _)| format!("replace {module} => {module} {version}\n")).collect()

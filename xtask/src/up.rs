@@ -14,10 +14,10 @@ use crate::{
     setup::{self, requirements},
 };
 
-/// Does everything a bare machine needs, then hands over to `trireme up`, whose message and exit code stand as they are.
+/// Sets up a bare machine, and then runs `trireme up`, passing on its output and exit code unchanged.
 ///
 /// # Errors
-/// Something before that.
+/// A step before `trireme up` fails.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     setup::require_linux()?;
     let trireme = Profile::Release.folder().join("trireme");
@@ -33,7 +33,7 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     }
     let (no_build, arguments): (Vec<_>, Vec<_>) = arguments.iter().partition(|a| *a == "--no-build");
     if no_build.is_empty() {
-        // The control plane alone needs no system package, and so no root.
+        // The control plane alone needs no system packages, and therefore no root.
         if selection.has_nodes() {
             setup::install(&requirements::for_parts(&selection.only))?;
         }
@@ -48,7 +48,7 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     Ok(ended)
 }
 
-/// The options of `trireme up`, and the one that is ours.
+/// Prints the options of `trireme up`, and the one that xtask adds.
 fn help(trireme: &Path) -> anyhow::Result<ExitCode> {
     if !trireme.is_file() {
         execute(cargo().args(["build", "--locked", "--release", "--package", "trireme-cli"]))?;
@@ -58,7 +58,7 @@ fn help(trireme: &Path) -> anyhow::Result<ExitCode> {
     Ok(ended)
 }
 
-/// Runs a program that says itself what is wrong: how it ended.
+/// Runs a command that reports its own errors, and returns its exit code.
 fn ended(command: &mut Command) -> anyhow::Result<ExitCode> {
     let status = command.status().with_context(|| format!("cannot run {command:?}"))?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());

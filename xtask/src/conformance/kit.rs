@@ -1,4 +1,4 @@
-//! The programs of the conformance tests, and the images of the Pods that they start.
+//! The conformance test binaries, and the images of the Pods that they start.
 
 use std::{
     fs,
@@ -16,12 +16,19 @@ use crate::{
     setup, tools,
 };
 
-/// How long the registry may take until it serves.
+/// The timeout for the registry to start serving.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What `build-images.sh` runs, with the Debian packages.
 const IMAGE_TOOLS: &[(&str, &str)] =
     &[("debootstrap", "debootstrap"), ("make", "make"), ("gcc", "gcc"), ("bzip2", "bzip2"), ("python3", "python3")];
+
+/// Which tests the images must serve.
+#[derive(Clone, Copy)]
+pub(crate) enum Images {
+    All,
+    Sample,
+}
 
 /// The output of the build scripts in `tests/conformance`.
 pub(crate) struct Kit {
@@ -40,27 +47,30 @@ impl Kit {
         if ["e2e.test", "ginkgo"].iter().all(|name| self.program(name).is_file()) {
             return Ok(());
         }
-        self.build("build-tests.sh", "the conformance tests")
+        self.build("build-tests.sh", &[], "the conformance tests")
     }
 
     /// Builds the images of the tests' Pods if they are missing.
-    pub(crate) fn ensure_images(&self) -> anyhow::Result<()> {
-        // The index is written last.
-        if self.folder.join("img/oci/names.json").is_file() {
+    pub(crate) fn ensure_images(&self, images: Images) -> anyhow::Result<()> {
+        let set = match images {
+            Images::All => "all",
+            Images::Sample => "sample",
+        };
+        if self.folder.join(format!("img/{set}.done")).is_file() {
             return Ok(());
         }
         setup::require(cfg!(target_arch = "x86_64"), "the conformance images can be built only on x86-64")?;
         setup::programs(IMAGE_TOOLS)?;
-        self.build("build-images.sh", "the conformance images")
+        self.build("build-images.sh", &[set], "the conformance images")
     }
 
-    fn build(&self, script: &str, output: &str) -> anyhow::Result<()> {
+    fn build(&self, script: &str, arguments: &[&str], output: &str) -> anyhow::Result<()> {
         tools::require_go(output)?;
         println!("setup: building {output} into {}; this takes many minutes", self.folder.display());
-        run(command("nice").args(["-n", "10", "bash"]).arg(self.recipes.join(script)).arg(&self.folder))
+        run(command("nice").args(["-n", "10", "bash"]).arg(self.recipes.join(script)).arg(&self.folder).args(arguments))
     }
 
-    /// One of its programs.
+    /// The path of one of its binaries.
     pub(crate) fn program(&self, name: &str) -> PathBuf {
         self.folder.join("bin").join(name)
     }
@@ -89,7 +99,7 @@ impl Kit {
     }
 }
 
-/// A registry of the kit's images. It ends when dropped.
+/// A registry of the kit's images. It stops when dropped.
 pub(crate) struct Registry {
     process: Child,
     url: String,

@@ -10,17 +10,17 @@ use anyhow::Context as _;
 
 use crate::paths;
 
-/// What a quick test takes at most with real Kubernetes, in seconds.
+/// The maximum duration of a quick test on upstream Kubernetes, in seconds.
 const QUICK: f64 = 30.0;
 
 /// A row of `tests/conformance/tests.tsv`.
 #[derive(Debug)]
 pub(crate) struct Test {
-    /// The whole name, with its tags.
+    /// The full name, including its tags.
     pub(crate) name: String,
-    /// How long it took with real Kubernetes.
+    /// Its duration on upstream Kubernetes.
     seconds: f64,
-    /// `nodes`, and optional features of a node.
+    /// Its requirements: `nodes`, and optional node features.
     needs: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ impl Test {
         self.needs.iter().any(|need| need == what)
     }
 
-    /// Whether CI runs it: it needs the API alone, may run beside others, and takes seconds.
+    /// Whether CI runs it: it needs only the API, can run in parallel, and takes seconds.
     pub(crate) fn is_quick(&self) -> bool {
         self.needs.is_empty() && self.seconds <= QUICK && !self.name.contains("[Serial]")
     }
@@ -53,7 +53,7 @@ impl Test {
     }
 }
 
-/// Every conformance test of the release that we match.
+/// Every conformance test of the Kubernetes release that Trireme targets.
 pub(crate) fn all() -> anyhow::Result<Vec<Test>> {
     let file = paths::root().join("tests/conformance/tests.tsv");
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
@@ -61,7 +61,7 @@ pub(crate) fn all() -> anyhow::Result<Vec<Test>> {
     text.lines().skip(1).map(line).collect()
 }
 
-/// Tests of the same binary that are not conformance tests, from `tests/conformance/NAME.txt`.
+/// The tests named in `tests/conformance/NAME.txt`.
 pub(crate) fn named(name: &str) -> anyhow::Result<Vec<Test>> {
     let file = paths::root().join(format!("tests/conformance/{name}.txt"));
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
@@ -99,6 +99,7 @@ mod tests {
         assert_eq!(all.len(), 462, "conformance tests of Kubernetes 1.37.2");
         assert!(all.iter().all(|test| test.group().starts_with("sig-") && test.name.contains("[Conformance]")));
         let quick: Vec<&Test> = all.iter().filter(|test| test.is_quick()).collect();
+        assert!(named("sample").unwrap().iter().all(|sample| all.iter().any(|test| test.name == sample.name)));
         assert!(quick.len() > 100 && quick.iter().all(|test| test.features().is_none()), "{}", quick.len());
     }
 

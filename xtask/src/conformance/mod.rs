@@ -3,6 +3,7 @@
 //! `tests/conformance/tests.tsv` lists each test with its duration on Kubernetes and its requirements. `passed.ledger` is the
 //! pass list. The test binaries and images (the [`Kit`]) are built into the cache.
 
+mod container;
 mod kit;
 mod list;
 mod nodes;
@@ -12,7 +13,12 @@ use std::collections::BTreeSet;
 
 use anyhow::bail;
 
-use self::{kit::Kit, list::Test, nodes::Nodes, suite::Suite};
+use self::{
+    kit::{Images, Kit},
+    list::Test,
+    nodes::Nodes,
+    suite::Suite,
+};
 use crate::{
     cluster::Cluster,
     host, netns,
@@ -31,9 +37,9 @@ pub(crate) struct Options {
     /// Run only the tests that CI runs: those that need no node and take seconds.
     #[arg(long)]
     quick: bool,
-    /// Run the tests of `extended.txt`, which are not conformance tests. Some of them enter the host's namespaces, so
-    /// outside a disposable machine run only sig-apps.
-    #[arg(long, conflicts_with = "quick", requires = "groups")]
+    /// Run the tests of `extended.txt`, which are not conformance tests. Some of them change their node, so the cluster
+    /// runs in a container.
+    #[arg(long, conflicts_with = "quick")]
     extended: bool,
     /// Run upstream's NetworkPolicy tests for TCP and UDP, which are listed in `netpol.txt`.
     #[arg(long, conflicts_with_all = ["quick", "extended"])]
@@ -83,14 +89,35 @@ impl Options {
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let all = options.other_list().map_or_else(list::all, list::named)?;
     let tests = options.select(&all)?;
-    setup::require(!need_nodes(&tests) || host::is_root(), "tests with nodes need root; try --quick")?;
-    prepare_quick()?;
-    if need_nodes(&tests) {
-        setup::run()?;
-        Kit::in_cache().ensure_images()?;
+    if !container::is_inside() {
+        if need_nodes(&tests) { prepare_nodes(Images::All) } else { prepare_quick() }?;
+        test::build_tests()?;
+        if options.extended {
+            return container::run_again();
+        }
     }
-    test::build_tests()?;
     netns::isolated(|| execute(&tests, options))
+}
+
+/// Builds what the tests with nodes need.
+fn prepare_nodes(images: Images) -> anyhow::Result<()> {
+    setup::require(host::is_root(), "tests with nodes need root; try `cargo xtask conformance --quick`")?;
+    prepare_quick()?;
+    setup::run()?;
+    Kit::in_cache().ensure_images(images)
+}
+
+/// Builds what [`run_sample`] needs.
+pub(crate) fn prepare_sample() -> anyhow::Result<()> {
+    prepare_nodes(Images::Sample)
+}
+
+/// Runs the tests of `sample.txt`: a few of each SIG, all of which start Pods.
+pub(crate) fn run_sample() -> anyhow::Result<()> {
+    let tests = list::named("sample")?;
+    let filter = tests.iter().map(|test| test.name.clone()).collect();
+    let options = Options { filter, processes: DEFAULT_PROCESSES, ..Options::default() };
+    netns::isolated(|| execute(&options.select(&tests)?, &options))
 }
 
 /// Builds what the tests without nodes need.

@@ -1,4 +1,4 @@
-//! Two nodes that find the images of the tests, and a second runtime handler.
+//! Two nodes that can pull the tests' images, with a second runtime handler.
 
 use std::{net::Ipv4Addr, path::Path};
 
@@ -33,7 +33,7 @@ impl<'a> Nodes<'a> {
         ]
     }
 
-    /// Serves the images to the nodes of the cluster. The address they reach this machine at is known only now.
+    /// Serves the images to the cluster's nodes. The host's address on their network is known only after startup.
     pub(crate) fn serve(self, cluster: &Cluster) -> anyhow::Result<Served> {
         let registry = self.kit.registry(host(&cluster.state().join("instance.json"))?)?;
         registry.stand_in_for("registry.k8s.io", self.hosts.path())?;
@@ -41,7 +41,7 @@ impl<'a> Nodes<'a> {
     }
 }
 
-/// This machine in the network of an instance's nodes.
+/// The host's address on an instance's node network.
 fn host(instance: &Path) -> anyhow::Result<Ipv4Addr> {
     let text = std::fs::read_to_string(instance).with_context(|| instance.display().to_string())?;
     let instance: serde_json::Value = serde_json::from_str(&text)?;

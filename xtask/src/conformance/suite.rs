@@ -1,4 +1,4 @@
-//! Running upstream's test programs.
+//! Runs upstream's test binaries.
 
 use std::{
     collections::BTreeSet,
@@ -17,21 +17,21 @@ use crate::{paths, run::command};
 /// How much of a failure's message is shown.
 const SHOWN: usize = 300;
 
-/// The test programs beside a cluster.
+/// The test binaries and the cluster that they run against.
 pub(crate) struct Suite<'a> {
     pub(crate) kit: &'a Kit,
-    /// The administrator's.
+    /// The administrator's kubeconfig.
     pub(crate) kubeconfig: PathBuf,
-    /// Where logs and reports go.
+    /// The directory for logs and reports.
     pub(crate) output: PathBuf,
 }
 
 impl Suite<'_> {
-    /// Runs the tests in `processes` parallel processes, and then the serial ones. Returns the names of those that passed.
-    /// The log and the report go into the directory `name`.
+    /// Runs the tests in `processes` parallel processes, and then the serial ones. Returns the names of those that
+    /// passed. The log and the report go into the directory `name`.
     ///
     /// # Errors
-    /// The programs end without a report.
+    /// The binaries exit without a report.
     pub(crate) fn run(&self, name: &str, tests: &[&Test], processes: u8) -> anyhow::Result<BTreeSet<String>> {
         let folder = self.output.join(name);
         // The previous run's report must not be mistaken for this one's.
@@ -53,10 +53,10 @@ impl Suite<'_> {
         ginkgo.arg(format!("--kubectl-path={}", paths::tool("kubectl").display()));
         ginkgo.arg(format!("--e2e-output-dir={}", folder.display()));
         if !tests.iter().any(|test| test.needs("nodes")) {
-            // It counts the nodes otherwise, and gives up when there are none.
+            // Otherwise the suite counts the nodes, and aborts if there are none.
             ginkgo.arg("--num-nodes=0");
         }
-        // Its exit code says whether all passed; the report says which did.
+        // The exit code shows only whether all passed. The report shows which did.
         let status = ginkgo.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).status().context("ginkgo")?;
         let report = folder.join("report.json");
         let Ok(file) = fs::File::open(&report) else {
@@ -106,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    /// The form is ginkgo's: `types.Report` and `types.SpecReport` of version 2.
+    /// The format is that of ginkgo v2's `types.Report` and `types.SpecReport`.
     #[test]
     fn a_report_is_read() {
         let spec = |kind: &str, leaf: &str, state: &str| {

@@ -1,5 +1,5 @@
-//! A Docker Engine that belongs to one command: with process ids, mounts and (but for building) a network of its own, so that
-//! all it makes goes with it. Only its images stay, outside the checkout.
+//! A private Docker Engine for one command. It has its own PID and mount namespaces and, except for builds, its own
+//! network namespace, so everything it creates is removed with it. Only its images persist, outside the checkout.
 
 use std::{
     fs,
@@ -17,37 +17,37 @@ use crate::{
     tools,
 };
 
-/// How long it may take to serve, and to end: it ends its containers first.
+/// The timeout for startup and for shutdown, which stops its containers first.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The bit of CAP_SYS_RESOURCE in a set of capabilities.
 const SYS_RESOURCE: u64 = 1 << 24;
 
-/// Which network its containers are in.
+/// The network that its containers use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Network {
-    /// This machine's and no other: to build images, which installs packages.
+    /// Only the host's network, for image builds, which install packages.
     Machine,
-    /// One that nothing leads out of: what runs there meets nobody, and leaves no rules behind.
+    /// An isolated network with no route out. Its containers reach nothing else and leave no rules behind.
     Own,
 }
 
-/// A running Docker Engine; it ends when dropped.
+/// A running Docker Engine. It stops when dropped.
 pub(crate) struct Engine {
     process: Child,
     folder: tempfile::TempDir,
     network: Network,
 }
 
-/// The docker command of the Debian package: others may lack what builds images.
+/// The docker CLI of the Debian package. Others may lack the image builder.
 pub(crate) fn program() -> &'static str {
     if Path::new("/usr/bin/docker").exists() { "/usr/bin/docker" } else { "docker" }
 }
 
 impl Engine {
-    /// Starts one.
+    /// Starts an engine.
     ///
     /// # Errors
-    /// It does not serve in time: with the end of its log.
+    /// It does not start serving in time. The error includes the end of its log.
     pub(crate) fn start(network: Network) -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
         let at = |name: &str| folder.path().join(name);
@@ -88,7 +88,7 @@ impl Engine {
         Ok(engine)
     }
 
-    /// A command in the engine's own surroundings: it meets what containers publish, and sees their processes.
+    /// A command in the engine's namespaces, where it can reach published ports and see the containers' processes.
     pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut inside = match self.network {
             Network::Machine => command(program),
@@ -104,7 +104,7 @@ impl Engine {
         inside
     }
 
-    /// The first process of the engine's own, which all others end with.
+    /// The init process of the engine's PID namespace. All other processes exit with it.
     fn first(&self) -> String {
         let id = self.process.id();
         let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap_or_default();
@@ -116,14 +116,14 @@ impl Engine {
         self.command(program())
     }
 
-    /// Removes what earlier runs that were killed left: containers, their networks and volumes.
+    /// Removes the containers, networks and volumes that killed runs left behind.
     pub(crate) fn clear(&self) -> anyhow::Result<()> {
         let left = output(self.docker().args(["ps", "--all", "--quiet"]))?;
         if !left.trim().is_empty() {
             execute(self.docker().args(["rm", "--force", "--volumes"]).args(left.lines()).stdout(Stdio::null()))?;
         }
         execute(self.docker().args(["network", "prune", "--force"]).stdout(Stdio::null()))?;
-        // Not `prune`: since Docker 23 it leaves those that have a name.
+        // Not `prune`, which skips named volumes since Docker 23.
         let volumes = output(self.docker().args(["volume", "ls", "--quiet"]))?;
         if !volumes.trim().is_empty() {
             execute(self.docker().args(["volume", "rm", "--force"]).args(volumes.lines()).stdout(Stdio::null()))?;
@@ -138,7 +138,7 @@ impl Drop for Engine {
         let deadline = Instant::now() + if asked.is_ok_and(|asked| asked.success()) { TIMEOUT } else { Duration::ZERO };
         while matches!(self.process.try_wait(), Ok(None)) {
             if Instant::now() >= deadline {
-                // Nothing better can be done with a failure here.
+                // A failure cannot be handled here.
                 let _ = self.process.kill();
                 let _ = self.process.wait();
                 return;
@@ -152,8 +152,8 @@ fn address(folder: &Path) -> String {
     format!("unix://{}", folder.join("docker.sock").display())
 }
 
-/// Where the engine looks for programs: administrators' folders too, and before them, on a machine whose root may not raise
-/// limits, a `runc` that does not ask for that.
+/// The engine's PATH, including the sbin directories. Where root may not raise resource limits, it starts with a `runc`
+/// wrapper that does not raise them.
 fn search_path(folder: &Path) -> anyhow::Result<String> {
     let mut folders = vec![std::env::var("PATH").unwrap_or_default(), "/usr/sbin:/sbin".to_owned()];
     if !may_raise_limits()? {

@@ -1,5 +1,5 @@
-//! Every image that `docker-compose.yml` names, without a registry: ours from the programs that are built already, others'
-//! from what Debian and Go modules have, under the names of the file.
+//! Builds every image that `docker-compose.yml` names, without a registry: Trireme's from the existing binaries, and
+//! third-party ones from Debian packages and Go modules, under the names in that file.
 
 use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
@@ -13,14 +13,14 @@ use crate::{
     tools,
 };
 
-/// The Debian image that all others begin with.
+/// The Debian base image of all the others.
 const BASE: &str = "debian:bookworm-slim";
 pub(super) const STAND_IN_FILE: &str = "images/stand-ins/Dockerfile";
 /// The repositories of third-party images, and the targets of `images/stand-ins/Dockerfile` that stand in for them.
 const STAND_INS: &[(&str, &str)] =
     &[("haproxy", "haproxy"), ("jaegertracing/jaeger", "jaeger"), ("nats", "nats"), ("postgres", "postgres")];
 
-/// Makes them in an engine of our own.
+/// Builds the images in a private engine.
 pub(crate) fn make(engine: &Engine) -> anyhow::Result<()> {
     let docker = || engine.docker();
     all(&docker)?;
@@ -28,11 +28,14 @@ pub(crate) fn make(engine: &Engine) -> anyhow::Result<()> {
         let (image, context) = (format!("trireme.test/{target}:1"), paths::root().join("tests/compose"));
         build_quietly(&docker, "tests/compose/Dockerfile", target, &image, &context)?;
     }
-    // What the names meant before. A user's engine has dangling images of others too: it is left to him.
-    output(engine.docker().args(["image", "prune", "--force"])).map(drop)
+    // Removes the images that these tags pointed to before. A user's engine is not pruned, since it has unrelated
+    // dangling images.
+    output(engine.docker().args(["image", "prune", "--force"]))?;
+    // Each new binary leaves about 1 GB in the build cache, which the engine never evicts by itself.
+    output(engine.docker().args(["builder", "prune", "--force", "--keep-storage=8GB"])).map(drop)
 }
 
-/// Makes them in the engine that the docker command reaches.
+/// Builds the images in the engine that the docker CLI connects to.
 pub(crate) fn make_for_user() -> anyhow::Result<()> {
     if !command(program()).arg("version").output().is_ok_and(|answer| answer.status.success()) {
         bail!("no Docker Engine answers: start one, or use one of ours: cargo xtask engine bash");
@@ -55,7 +58,7 @@ fn all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
         if !made.insert(image) {
             continue;
         }
-        // One of those that share an image builds it.
+        // Only one of the services that share an image builds it.
         let mut sharing = services.values().filter(|other| other["image"] == image);
         let (dockerfile, target) = match sharing.find_map(|one| one["build"]["target"].as_str()) {
             Some(target) => ("Dockerfile", target),
@@ -113,7 +116,7 @@ fn stage(context: &Path) -> anyhow::Result<()> {
     execute(command("cp").arg("--preserve=timestamps").args(tools).arg(kubectl.trim()).arg(&bin))
 }
 
-/// Debian itself, as its own packages make it.
+/// Builds the Debian base image from Debian's packages.
 pub(super) fn base(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     if docker().args(["image", "inspect", BASE]).output()?.status.success() {
         return Ok(());
@@ -122,7 +125,7 @@ pub(super) fn base(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let (root, archive) = (folder.path().join("root"), folder.path().join("root.tar"));
     output(command("debootstrap").args(["--variant=minbase", "bookworm"]).arg(&root))?;
-    // As Debian's own images have it: packages do not start their services while they are installed, and apt keeps nothing.
+    // As in Debian's official images, packages do not start their services on installation, and apt keeps no cache.
     let policy = root.join("usr/sbin/policy-rc.d");
     fs::write(&policy, "#!/bin/sh\nexit 101\n").with_context(|| policy.display().to_string())?;
     fs::set_permissions(&policy, fs::Permissions::from_mode(0o755))?;

@@ -1,7 +1,7 @@
-//! Docker for those who have none, and images for those who reach no registry.
+//! Provides Docker and the Compose images on hosts without an engine or a registry.
 //!
-//! [`Engine`] is a Docker Engine of our own, shut off from the machine and gone without a trace when it ends; [`images`]
-//! makes every image that `docker-compose.yml` names.
+//! [`Engine`] is a private Docker Engine that is isolated from the host and cleans up when it stops. [`images`] builds
+//! every image that `docker-compose.yml` names.
 
 pub(crate) mod compile;
 mod engine;
@@ -11,7 +11,7 @@ pub(crate) use engine::{Engine, Network, program};
 
 use crate::{build, run::run, setup, tools::Tool};
 
-/// Runs a command beside an engine of its own that has the images.
+/// Runs a command against a private engine that has the images.
 pub(crate) fn beside_engine(arguments: &[String]) -> anyhow::Result<()> {
     prepare()?;
     let engine = with_images()?;
@@ -20,13 +20,13 @@ pub(crate) fn beside_engine(arguments: &[String]) -> anyhow::Result<()> {
     run(engine.command(first).args(arguments))
 }
 
-/// Gives the user's engine the images.
+/// Builds the images in the user's engine.
 pub(crate) fn user_images() -> anyhow::Result<()> {
     prepare()?;
     images::make_for_user()
 }
 
-/// An engine that has the images and runs nothing. What they are made of has been built.
+/// An engine that has the images and no containers. The images' contents must already be built.
 pub(crate) fn with_images() -> anyhow::Result<Engine> {
     images::make(&build_engine()?)?;
     Engine::start(Network::Own)
@@ -39,7 +39,7 @@ fn build_engine() -> anyhow::Result<Engine> {
     Engine::start(Network::Machine)
 }
 
-/// Installs and builds what the images are made of.
+/// Installs and builds the contents of the images.
 fn prepare() -> anyhow::Result<()> {
     setup::run()?;
     setup::docker()?;

@@ -1,4 +1,4 @@
-//! Reads type declarations of gofmt-ed Go files: enough of Go for API types, not more.
+//! Parses the type declarations of gofmt-ed Go files. It supports only the subset of Go that API types use.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -36,7 +36,7 @@ pub(super) enum Body {
 /// A member of a struct.
 #[derive(Debug)]
 pub(super) struct Member {
-    /// The name of the Go field; that of the type if it is embedded.
+    /// The name of the Go field, or of its type if it is embedded.
     pub(super) name: String,
     pub(super) embedded: bool,
     pub(super) ty: Expr,
@@ -104,12 +104,12 @@ impl<'a> Packages<'a> {
 }
 
 impl Package {
-    /// The values of the constants of a type, as they stand in the source.
+    /// The values of a type's constants, as written in the source.
     pub(super) fn values(&self, ty: &str) -> Vec<&str> {
         self.constants.iter().filter(|(t, _, _)| t == ty).map(|(_, _, v)| v.as_str()).collect()
     }
 
-    /// The value of a constant, as it stands in the source.
+    /// The value of a constant, as written in the source.
     pub(super) fn constant(&self, name: &str) -> Option<&str> {
         self.constants.iter().find(|(_, n, _)| n == name).map(|(_, _, v)| v.as_str())
     }
@@ -140,7 +140,7 @@ impl Markers {
     }
 }
 
-/// One file while it is read.
+/// A file that is being parsed.
 struct File<'a> {
     package: &'a str,
     lines: Vec<&'a str>,
@@ -180,7 +180,7 @@ impl<'a> File<'a> {
             } else if line.starts_with("//") {
                 comment.push(line);
             } else if line.is_empty() {
-                // A marker may stand apart from the comment below it.
+                // A blank line may separate a marker from the comment below it.
                 if !group.is_empty() {
                     comment.clear();
                 }
@@ -205,7 +205,7 @@ impl<'a> File<'a> {
         Ok(())
     }
 
-    /// Reads a declaration whose first line is given; answers where reading goes on.
+    /// Parses a declaration, given its first line. Returns the index at which parsing continues.
     fn declare(&self, line: &str, mut at: usize, markers: Markers, package: &mut Package) -> Result<usize> {
         let Some((name, rest)) = line.split_once(' ') else { return Ok(at) };
         if name.contains('[') || rest.starts_with("interface") || rest.starts_with("func") {
@@ -267,7 +267,7 @@ impl<'a> File<'a> {
         let Some(name) = words.next() else { return };
         *last_type = words.next().unwrap_or_default().to_owned();
         let value = value.trim();
-        // `Type("value")` types a constant too.
+        // `Type("value")` also gives a constant its type.
         let (ty, value) = match value.split_once('(') {
             Some((ty, rest)) if last_type.is_empty() => (ty.to_owned(), rest.trim_end_matches(')')),
             _ => (last_type.clone(), value),
@@ -299,7 +299,7 @@ impl<'a> File<'a> {
     }
 }
 
-/// The lines of a file; those of a block comment are empty.
+/// The lines of a file, with those of block comments blanked.
 fn without_block_comments(text: &str) -> Vec<&str> {
     let mut inside = false;
     text.lines()

@@ -1,4 +1,4 @@
-//! From Go's types to the lines of the table.
+//! Renders Go types as lines of the table.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,13 +7,13 @@ use anyhow::{Result, bail};
 
 use super::go::{Body, Decl, Expr, Member, Packages};
 
-/// The table while it grows: lines of fields by the name of their type.
+/// The table under construction: field lines, keyed by type name.
 #[derive(Default)]
 pub(super) struct Table {
     pub(super) types: BTreeMap<String, String>,
 }
 
-/// What Go's encoder and the table make of a type.
+/// How a type is encoded by Go and written in the table.
 struct Shaped {
     /// The type in the table's notation.
     text: String,
@@ -31,7 +31,7 @@ enum Kind {
     Quantity,
 }
 
-/// Types that encode themselves, and how the table calls them.
+/// Types with custom encodings, and their names in the table.
 const SPECIAL: [(&str, &str, &str, Kind); 12] = [
     ("k8s.io/apimachinery/pkg/apis/meta/v1", "Time", "time", Kind::NullStruct),
     ("k8s.io/apimachinery/pkg/apis/meta/v1", "MicroTime", "microtime", Kind::NullStruct),
@@ -64,7 +64,7 @@ const SPECIAL: [(&str, &str, &str, Kind); 12] = [
 const JSON_SCHEMA: &str = "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1";
 
 impl Table {
-    /// Adds a struct and everything it refers to; answers its name in the table.
+    /// Adds a struct and everything it refers to. Returns its name in the table.
     pub(super) fn add(&mut self, packages: &mut Packages<'_>, path: &str, name: &str) -> Result<String> {
         let key = published(path, name);
         if let Some(known) = self.types.keys().find(|k| k.split(' ').next() == Some(key.as_str())) {
@@ -79,7 +79,7 @@ impl Table {
                 ""
             };
         let head = format!("{key} {}.{name}{atomic}{}", package.name, union(&decl));
-        // Stands in the table before its fields do, since it may refer to itself.
+        // Insert the type before its fields, since it may refer to itself.
         self.types.insert(head.clone(), String::new());
         let mut lines = String::new();
         self.members(packages, &decl, "", &mut lines)?;
@@ -106,7 +106,7 @@ impl Table {
             if member.embedded && name.is_empty() {
                 let Expr::Named(path, ty) = strip_pointer(&member.ty) else { bail!("{}: odd embedding", decl.name) };
                 let inner = packages.decl(path, ty)?;
-                // In protobuf it is a message of its own, unless it has no number: TypeMeta travels in the envelope.
+                // In protobuf it is a nested message, unless it has no number: TypeMeta is carried in the envelope.
                 let within = match number(member) {
                     "0" => "-".to_owned(),
                     number if embedded_in.is_empty() => format!("{}#{number}", member.name),
@@ -159,7 +159,7 @@ impl Table {
             lines.push_str(" required");
         }
         let marker = |name: &str| markers.get(name).or_else(|| markers.get(&format!("k8s:{name}")));
-        // What the field says counts, not what its type says.
+        // The field's marker takes precedence over its type's.
         if let Some(owned @ ("atomic" | "granular")) = markers.get("mapType").or_else(|| markers.get("structType")) {
             write!(lines, " {owned}")?;
         }
@@ -183,7 +183,7 @@ impl Table {
         }
         if let Some(default) = markers.get("default") {
             let value = self.default(packages, default, &member.ty)?;
-            // What is zero needs no word, but for a text that is left out: a list may know its items by it.
+            // A zero default is not written, except for a string that is omitted when empty, which may be a list's key.
             let is_key = presence == "empty" && value == "\"\"";
             if is_key || !matches!(value.as_str(), "\"\"" | "0" | "false" | "{}") {
                 write!(lines, " default={value}")?;
@@ -271,7 +271,8 @@ impl Table {
     }
 }
 
-/// ` union=field` for a struct of which only one member is given, by the member that says which; ` union` if none does.
+/// ` union=field` for a struct in which only one member is set, where `field` is the discriminator; ` union` if it has
+/// none.
 fn union(decl: &Decl) -> String {
     let Body::Struct(members) = &decl.body else { return String::new() };
     if decl.markers.get("union").is_none() {
@@ -289,7 +290,7 @@ fn number(member: &Member) -> &str {
     member.tags.get("protobuf").and_then(|p| p.split(',').nth(1)).unwrap_or("0")
 }
 
-/// Whether protobuf has a message around the list in this member, since the list has a type of its own (`Verbs`).
+/// Whether protobuf wraps this member's list in a message, because the list has a named type (`Verbs`).
 fn is_wrapped(packages: &mut Packages<'_>, member: &Member) -> Result<bool> {
     let is_single = member.tags.get("protobuf").is_some_and(|p| p.split(',').nth(2) == Some("opt"));
     match &member.ty {
@@ -332,7 +333,7 @@ fn enum_values(packages: &mut Packages<'_>, expr: &Expr) -> Result<Vec<String>> 
         return Ok(Vec::new());
     }
     let package = packages.package(path)?;
-    // A constant may stand for one of the core group.
+    // A constant may be an alias of one in the core group.
     let core = packages.package("k8s.io/api/core/v1")?;
     let mut values: Vec<String> = package
         .values(name)
@@ -344,7 +345,7 @@ fn enum_values(packages: &mut Packages<'_>, expr: &Expr) -> Result<Vec<String>> 
                 .and_then(|(_, n)| core.constant(n))
                 .unwrap_or(value)
         })
-        // Words of the table are parted by spaces.
+        // The table is space-separated.
         .map(|value| value.trim_matches('"').replace(' ', "~"))
         .collect();
     values.sort();

@@ -1,7 +1,7 @@
-//! What an API server tells about itself: discovery, OpenAPI, version, health.
+//! The API server's self-describing documents: discovery, OpenAPI, version and health.
 //!
-//! The recorded documents are made into exchanges and replayed as those are. Each either stands in the ledger or, with the
-//! reason why it differs, in `documents.differences`.
+//! The recorded documents are converted to exchanges and replayed like them. Each is either in the pass list, or in
+//! `documents.differences` with the reason why it differs.
 
 use std::{
     collections::BTreeMap,
@@ -48,14 +48,14 @@ fn check_reasons(cases: &BTreeMap<String, Value>, results: &Results) -> anyhow::
     Ok(())
 }
 
-/// An exchange for each document, by its name.
+/// An exchange for each document, keyed by name.
 fn cases(folder: &Path) -> anyhow::Result<BTreeMap<String, Value>> {
     let read = |name: &str| -> anyhow::Result<Value> {
         let file = folder.join(name);
         let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
         Ok(serde_json::from_str(&text)?)
     };
-    // A file is named as its path, with dots for slashes; groups have dots of their own.
+    // A file's name is its path with dots for slashes, but group names contain dots too.
     let mut known: BTreeMap<String, String> = BTreeMap::new();
     for path in read("root.json")?["paths"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         known.entry(path.trim_matches('/').replace('/', ".")).or_insert_with(|| path.to_owned());
@@ -85,7 +85,7 @@ fn cases(folder: &Path) -> anyhow::Result<BTreeMap<String, Value>> {
     Ok(cases)
 }
 
-/// The files of a folder and of those below it.
+/// The files in a directory, recursively.
 fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).with_context(|| folder.display().to_string())? {

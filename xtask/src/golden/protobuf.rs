@@ -1,4 +1,4 @@
-//! Every field of every served kind as JSON and as protobuf, both ways.
+//! Converts every field of every served kind between JSON and protobuf, in both directions.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::{
 
 /// Runs the example of `trireme-kinds` that compares them.
 pub(super) fn replay(records: &Path, options: &Options) -> anyhow::Result<()> {
-    // All packages, so that features are those of every other build.
+    // Select all packages, so that the features match every other build.
     execute(cargo().args(["build", "--quiet", "--locked", "--workspace", "--example", "pairs"]))?;
     let pairs = build::TESTED.folder().join("examples/pairs");
     let matched = output(command(pairs).arg(records.join("protobuf")))?;

@@ -1,7 +1,7 @@
-//! Dependencies that are declared and that no code names. They would be compiled, licensed and updated for nothing.
+//! Finds declared dependencies that no code uses. They would be compiled, license-checked and updated needlessly.
 //!
-//! A plain look at the text: a dependency is used where a `.rs` file of its package has its name before `::`, or imports it. One
-//! that is there for something else is named by a comment of its manifest, which says what for.
+//! The check is textual: a dependency is used if a `.rs` file of its package has its name before `::`, or imports it. A
+//! dependency that is needed for another reason must be named in a manifest comment that explains why.
 
 use std::{
     collections::BTreeSet,
@@ -13,7 +13,7 @@ use anyhow::{Context as _, bail};
 
 use crate::paths;
 
-/// Fails with all that are found.
+/// Fails with a list of all unused dependencies.
 pub(super) fn check() -> anyhow::Result<()> {
     let read = |path: PathBuf| fs::read_to_string(&path).with_context(|| path.display().to_string());
     let workspace = read(paths::root().join("Cargo.toml"))?;
@@ -39,7 +39,7 @@ fn unnamed<'a>(manifest: &'a str, code: &str) -> Vec<&'a str> {
     declared(manifest).filter(|name| !names(code, &name.replace('-', "_")) && !explained(name)).collect()
 }
 
-/// The keys of all tables of dependencies in a manifest.
+/// The keys of all dependency tables in a manifest.
 fn declared(manifest: &str) -> impl Iterator<Item = &str> {
     let mut inside = false;
     manifest.lines().filter_map(move |line| {
@@ -64,13 +64,13 @@ fn names(code: &str, name: &str) -> bool {
     })
 }
 
-/// The folders of the workspace's packages.
+/// The directories of the workspace's packages.
 fn members(workspace: &str) -> impl Iterator<Item = &str> {
     let list = workspace.split_once("\nmembers = [").and_then(|(_, rest)| rest.split_once(']'));
     list.map_or("", |(list, _)| list).split('"').skip(1).step_by(2)
 }
 
-/// Appends the code below a folder, without comments and without other packages.
+/// Appends the code under a directory, excluding comments and other packages.
 fn collect(folder: &Path, code: &mut String) -> anyhow::Result<()> {
     for entry in fs::read_dir(folder).with_context(|| folder.display().to_string())? {
         let path = entry?.path();

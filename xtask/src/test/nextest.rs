@@ -19,6 +19,12 @@ pub(super) const SYSTEM: &str = "(kind(test) and package(/^trireme-(kubelet|prox
 pub(super) const UPSTREAM: &str = "package(trireme-kinds) or package(trireme-apiserver)";
 /// The module whose ignored tests need a cgroup v2 mount.
 pub(super) const CGROUP_V2: &str = "package(trireme-cli) and test(/^node::machine::/)";
+/// Tests that take minutes each. They are left out of their own suites, to keep CI short.
+pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_judged_soon) \
+    or test(=trace::a_hop_that_loses_the_cause_is_noticed) \
+    or test(=faults::nothing_acknowledged_is_lost_whoever_dies) \
+    or test(=backup::a_backup_is_restored_into_new_volumes) \
+    or test(=life::down_and_up_keeps_everything))";
 
 const RUN: [&str; 6] = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--no-tests=fail"];
 
@@ -45,10 +51,11 @@ pub(super) fn select_ignored(filter: &str) -> Command {
     nextest
 }
 
-/// Runs the Compose tests against a private Docker Engine, which has its own network namespace.
-pub(super) fn compose(arguments: &[String]) -> anyhow::Result<()> {
+/// Runs the Compose tests that match `filter` against a private Docker Engine, which has its own network namespace.
+pub(super) fn compose(filter: &str, arguments: &[String]) -> anyhow::Result<()> {
     let engine = docker::with_images()?;
     let mut nextest = engine.command(paths::tool("cargo-nextest"));
-    nextest.args(RUN).args(["--ignore-default-filter", "-E", COMPOSE]).env("TRIREME_BIN", build::TESTED.folder());
+    nextest.args(RUN).args(["--ignore-default-filter", "-E", &format!("{COMPOSE} and {filter}")]);
+    nextest.env("TRIREME_BIN", build::TESTED.folder());
     run(nextest.args(arguments))
 }

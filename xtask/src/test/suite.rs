@@ -4,7 +4,7 @@ use std::{path::Path, process::Command};
 
 use clap::ValueEnum;
 
-use super::nextest;
+use super::nextest::{self, SLOW};
 use crate::{
     conformance, golden, host, lint, netns, paths,
     run::{self, command, run},
@@ -38,6 +38,10 @@ pub(super) enum Suite {
     Situations,
     /// The Kubernetes conformance tests that need no node (Go).
     Conformance,
+    /// A sample of the conformance tests that start Pods (root, Go).
+    ConformancePods,
+    /// The unit, Compose and end-to-end tests that take minutes each (root, Go). Runs only when named.
+    Slow,
 }
 
 impl Suite {
@@ -94,6 +98,8 @@ impl Suite {
             }
             Self::Golden | Self::Situations => golden::prepare(),
             Self::Conformance => conformance::prepare_quick(),
+            Self::ConformancePods => conformance::prepare_sample(),
+            Self::Slow => [Self::Unit, Self::Compose, Self::E2e].into_iter().try_for_each(Self::prepare),
         }
     }
 
@@ -103,17 +109,21 @@ impl Suite {
             Self::Lint => lint::rust(),
             Self::Python => lint::python(),
             Self::Workflows => lint::workflows(),
-            Self::Unit => isolated(nextest::select(&format!("not ({} or {})", nextest::E2E, nextest::SYSTEM))),
+            Self::Unit => {
+                isolated(nextest::select(&format!("not ({} or {} or {SLOW})", nextest::E2E, nextest::SYSTEM)))
+            }
             Self::System => isolated(nextest::select(nextest::SYSTEM)),
             Self::CgroupV2 => isolated(nextest::select_ignored(nextest::CGROUP_V2)),
             Self::Upstream => {
                 run::all([isolated(nextest::select_ignored(nextest::UPSTREAM)), golden::replay_upstream()])
             }
-            Self::Compose => nextest::compose(&[]),
-            Self::E2e => isolated(nextest::select(nextest::E2E)),
+            Self::Compose => nextest::compose(&format!("not {SLOW}"), &[]),
+            Self::E2e => isolated(nextest::select(&format!("{} and not {SLOW}", nextest::E2E))),
             Self::Golden => golden::replay_recorded(),
             Self::Situations => golden::replay_situations(),
             Self::Conformance => conformance::run_quick(),
+            Self::ConformancePods => conformance::run_sample(),
+            Self::Slow => run::all([isolated(nextest::select(SLOW)), nextest::compose(SLOW, &[])]),
         }
     }
 }

@@ -84,7 +84,7 @@ impl Tool {
             None if self.fits(&link) => return Ok(()),
             None => self.build()?,
         };
-        // The binary in PATH may itself be a link to ours.
+        // The binary in PATH may itself be a link to the one that xtask installed.
         if link.canonicalize().ok() == Some(binary.canonicalize()?) {
             return Ok(());
         }
