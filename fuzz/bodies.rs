@@ -1,7 +1,7 @@
-//! What fuzzing feeds: each of these takes any bytes, and neither panics nor finds no end.
+//! The fuzz target bodies. Each must accept arbitrary bytes without panicking or hanging.
 //!
-//! The programs of `cargo fuzz` call them, and so does a test of the API server's (`services/apiserver/tests/fuzzed.rs`), which
-//! is part of the gate. What made one of them fail belongs into `seeds/`.
+//! The `cargo fuzz` binaries call them, and so does an API server test that runs in CI
+//! (`services/apiserver/tests/fuzzed.rs`). Add any input that made one fail to `seeds/`.
 
 #![allow(dead_code, reason = "each program of cargo fuzz feeds one of them")]
 
@@ -21,7 +21,7 @@ use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 use trireme_machinery::{fields, labels, meta, shard};
 
-/// A Pod that patches are made on.
+/// The Pod that patches are applied to.
 static POD: LazyLock<Value> = LazyLock::new(|| {
     let (kind, pod) = decoded(pods(), include_bytes!("seeds/json/pod"), "application/json").unwrap();
     stored(&kind, pod).unwrap()
@@ -43,7 +43,7 @@ fn request(verb: &str, kind: &Kind, body: &[u8], content_type: &str) -> (Context
     (context, request)
 }
 
-/// The object in a body, as the API server reads it. Whatever is wrong is the client's fault.
+/// Decodes a request body as the API server does. Any error must be a client error.
 fn decoded(kind: Arc<Kind>, body: &[u8], content_type: &str) -> Option<(Arc<Kind>, Value)> {
     let (context, request) = request("create", &kind, body, content_type);
     match decode_body(&context, &kind, &request) {
@@ -55,7 +55,7 @@ fn decoded(kind: Arc<Kind>, body: &[u8], content_type: &str) -> Option<(Arc<Kind
     }
 }
 
-/// The object as it would be stored, or why it is not.
+/// The object as it would be stored, or the validation error.
 fn stored(kind: &Kind, mut object: Value) -> Result<Value, Status> {
     if kind.namespaced && meta::namespace(&object).is_empty() {
         meta::set_namespace(&mut object, "n");
@@ -82,7 +82,7 @@ fn create(kind: Option<Arc<Kind>>, body: &[u8], content_type: &str) {
         trireme_machinery::conditions::set(&mut settled, "Established", true, "", "", "");
         let _ = trireme_kinds::custom::define(&settled);
     }
-    // Nothing is stored that can't be read.
+    // Every stored object must be decodable.
     let read = kind.decode(object.clone(), Strictness::Report);
     assert_eq!(read.map(|(_, unknown)| unknown), Ok(Vec::new()), "{object}");
 }
@@ -92,17 +92,17 @@ fn text(format: Format, body: &[u8], content_type: &str) {
     create(kind(meta::api_version(&value), meta::kind(&value)), body, content_type);
 }
 
-/// A body of JSON.
+/// A JSON request body.
 pub(crate) fn json(data: &[u8]) {
     text(Format::Json, data, "application/json");
 }
 
-/// A body of YAML.
+/// A YAML request body.
 pub(crate) fn yaml(data: &[u8]) {
     text(Format::Yaml, data, "application/yaml");
 }
 
-/// A body of protobuf.
+/// A protobuf request body.
 pub(crate) fn protobuf(data: &[u8]) {
     let named = protobuf::open(data).ok().and_then(|unknown| kind(&unknown.api_version, &unknown.kind));
     create(named, data, "application/vnd.kubernetes.protobuf");
@@ -148,14 +148,14 @@ fn applied_to(live: &Value, config: &Value, force: bool) -> Result<Value, Refusa
 pub(crate) fn apply(data: &[u8]) {
     let Ok(parsed) = codec::parse(Format::Yaml, data) else { return };
     let applied = applied_to(&POD, &parsed.value, true);
-    // Who applies the same again changes nothing.
+    // Apply is idempotent.
     if let Ok(applied) = applied {
         let again = applied_to(&applied, &parsed.value, false);
         assert_eq!(again.as_ref(), Ok(&applied));
     }
 }
 
-/// What a manager of an object owns, as its `managedFields` have it.
+/// A field manager's set of fields, as in `managedFields`.
 pub(crate) fn field_paths(data: &[u8]) {
     let Ok(parsed) = codec::parse(Format::Json, data) else { return };
     let manager = |name: &str, operation: &str| {
@@ -173,7 +173,7 @@ pub(crate) fn field_paths(data: &[u8]) {
     let _ = applied_to(&new, &config, false);
 }
 
-/// Selectors of labels, fields and shards. What they print is what they were read from.
+/// Label, field and shard selectors. A printed selector must parse to the same value.
 pub(crate) fn selectors(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(selector) = labels::Selector::parse(&text) {
@@ -187,7 +187,7 @@ pub(crate) fn selectors(data: &[u8]) {
     let _ = text.parse::<shard::Selector>();
 }
 
-/// An expression, as admission policies have them. What it costs ends it.
+/// A CEL expression, as in an admission policy. The cost budget bounds its evaluation.
 pub(crate) fn cel(data: &[u8]) {
     const BUDGET: u64 = limit::CALL / 100;
     let env = Env::kubernetes().variable("object", Type::Dyn).bindings();

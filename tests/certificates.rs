@@ -1,4 +1,4 @@
-//! A user who asks a cluster for a certificate, and comes in with it.
+//! A user who requests a client certificate from a cluster and authenticates with it.
 
 use std::{fs, path::Path};
 
@@ -7,17 +7,17 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use serde_json::{Value, json};
 
-/// Somebody with a key of their own.
+/// A user with a private key.
 pub struct User {
     key: KeyPair,
     request: String,
 }
 
 impl User {
-    /// One of this name and group, with a new key.
+    /// Creates a user with this name and group, and a new key.
     ///
     /// # Errors
-    /// Names that no certificate can say.
+    /// A name cannot be encoded in a certificate.
     pub fn new(name: &str, group: &str) -> anyhow::Result<Self> {
         let key = KeyPair::generate()?;
         let mut subject = CertificateParams::default();
@@ -27,7 +27,7 @@ impl User {
         Ok(Self { key, request })
     }
 
-    /// The CertificateSigningRequest `name` for a client of the API server, with this as what the certificate is to be used for.
+    /// The CertificateSigningRequest `name` for an API server client certificate with this key usage.
     #[must_use]
     pub fn request(&self, name: &str, usage: &str) -> Value {
         json!({
@@ -42,10 +42,10 @@ impl User {
         })
     }
 
-    /// The flags by which kubectl comes in as this user. What they name is written into `folder`.
+    /// The kubectl flags that authenticate as this user. The files that they name are written into `folder`.
     ///
     /// # Errors
-    /// The request has no certificate yet: its status. Or the files can't be written.
+    /// The request has no certificate yet, in which case the error has its status, or the files cannot be written.
     pub fn flags(&self, request: &Value, folder: &Path) -> anyhow::Result<String> {
         let Some(certificate) = request["status"]["certificate"].as_str() else { bail!("{}", request["status"]) };
         let (certificate_file, key_file) = (folder.join("user.crt"), folder.join("user.key"));

@@ -1,9 +1,9 @@
-//! A recorded history: what clients were told, and what one who watches saw; and the judge of both.
+//! Records the responses to writers and the events of a watcher, and checks them against each other.
 //!
-//! Writers create, update and delete ConfigMaps of their own without pause and record every acknowledgement with its
-//! resourceVersion; a request that failed has an unknown outcome. A watcher resumes at its last resourceVersion
-//! whenever its stream ends. The judge: what was acknowledged was seen, exactly once and in order; nothing else was
-//! seen but what a request of unknown outcome may have done; and the final state is that of the last write.
+//! Writers continuously create, update and delete their own ConfigMaps, and record every acknowledgement with its
+//! resourceVersion. A failed request has an unknown outcome. The watcher resumes at its last resourceVersion whenever
+//! its stream closes. The check requires that every acknowledged write was seen exactly once and in order, that any
+//! other event can stem from a request with an unknown outcome, and that the final state is that of the last write.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,19 +26,19 @@ use trireme_testkit::poll;
 
 const NAMESPACE: &str = "default";
 const LABEL: &str = "history=yes";
-/// How long the watcher may be behind.
+/// How far the watcher may lag.
 const LONG: Duration = Duration::from_secs(60);
-/// For no longer than this the API server may be away, whatever is done to it.
+/// The longest that the API server may be unavailable under any fault.
 const OUTAGE: Duration = Duration::from_secs(300);
 
-/// What a writer was told.
+/// The outcome of a write, as its writer saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Told {
-    /// Done, at this resourceVersion, with this counter.
+    /// Acknowledged at this resourceVersion, with this counter.
     Done { version: u64, counter: u64 },
-    /// Deleted. A deletion is answered without the revision it happened at.
+    /// Deleted. The response to a deletion does not include its revision.
     Deleted,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Unknown,
 }
 
@@ -50,7 +50,7 @@ struct Seen {
     counter: Option<u64>,
 }
 
-/// Writers and a watcher at work.
+/// Running writers and a watcher.
 pub struct History {
     stop: Arc<AtomicBool>,
     told: Arc<Mutex<BTreeMap<String, Vec<Told>>>>,
@@ -64,9 +64,9 @@ impl History {
     /// Starts `writers` writers and a watcher.
     ///
     /// # Errors
-    /// The API server does not answer.
+    /// The API server does not respond.
     pub fn start(kubeconfig: &std::path::Path, writers: usize) -> anyhow::Result<Self> {
-        // A second install is refused and harmless.
+        // Installing it a second time fails harmlessly.
         let _installed_before = rustls::crypto::ring::default_provider().install_default();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let client = runtime.block_on(client(kubeconfig))?;
@@ -122,10 +122,10 @@ impl History {
         })
     }
 
-    /// Stops everything and judges; gives back how many writes were acknowledged.
+    /// Stops everything and checks the history. Returns the number of acknowledged writes.
     ///
     /// # Errors
-    /// What was lost, doubled or made up.
+    /// A write was lost or duplicated, or an event has no write.
     pub fn judge(mut self) -> anyhow::Result<usize> {
         let api: Api<ConfigMap> = Api::namespaced(self.client.clone(), NAMESPACE);
         self.stop.store(true, Ordering::Relaxed);
@@ -135,7 +135,7 @@ impl History {
         for task in tasks {
             self.runtime.block_on(task)??;
         }
-        // One last write whose event closes the history.
+        // A final write, whose event marks the end of the history.
         let fence = ConfigMap { metadata: named("history-end"), ..ConfigMap::default() };
         let fence = self.runtime.block_on(api.create(&PostParams::default(), &fence))?;
         let end = version(&fence)?;
@@ -171,7 +171,7 @@ fn judge(told: &BTreeMap<String, Vec<Told>>, seen: &[Seen], present: &BTreeMap<S
     Ok(())
 }
 
-/// The history of one object: what its writer was told, what was seen of it, and what it is in the end.
+/// Checks one object's history: its writer's outcomes, its watch events and its final state.
 fn judge_one(told: &[Told], seen: &BTreeMap<u64, Option<u64>>, present: Option<u64>) -> anyhow::Result<()> {
     let version = |told: &Told| if let Told::Done { version, .. } = told { Some(*version) } else { None };
     let mut accounted = BTreeSet::new();
@@ -187,7 +187,7 @@ fn judge_one(told: &[Told], seen: &BTreeMap<u64, Option<u64>>, present: Option<u
                 accounted.insert(*version);
             }
             Told::Deleted => {
-                // It happened between the writes around it that are known.
+                // The deletion happened between the nearest writes with known revisions.
                 let before = told[..at].iter().rev().find_map(version).unwrap_or_default();
                 let behind = told[at..].iter().find_map(version).unwrap_or(u64::MAX);
                 let between = seen.range(before + 1..behind);
@@ -231,7 +231,7 @@ async fn write(
     let tell = |what: Told| told.lock().unwrap().entry(name.clone()).or_default().push(what);
     loop {
         number += 1;
-        // `Some(None)`: it is over.
+        // `Some(None)` means that the writer was stopped.
         let current = poll::found("an answer to a read", OUTAGE, async || {
             if stop.load(Ordering::Relaxed) {
                 return Some(None);
@@ -243,7 +243,7 @@ async fn write(
         let outcome = tokio::time::timeout(Duration::from_secs(8), one(&api, &name, current, number)).await;
         match outcome {
             Ok(Ok(done)) => tell(done),
-            // Refused: nothing was written.
+            // Rejected, so nothing was written.
             Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => {}
             _ => tell(Told::Unknown),
         }
@@ -273,7 +273,7 @@ async fn watch(
     seen: Arc<Mutex<Vec<Seen>>>,
 ) -> anyhow::Result<()> {
     let params = WatchParams::default().labels(LABEL);
-    // It ends with the history's end, which the judge waits for.
+    // Runs until the history's end marker, which the check waits for.
     loop {
         let stream = poll::found("a watch", OUTAGE, async || api.watch(&params, &version_seen).await.ok()).await?;
         pin_mut!(stream);
@@ -316,7 +316,7 @@ fn counter(object: &ConfigMap) -> u64 {
     object.data.as_ref().and_then(|d| d.get("counter")?.parse().ok()).unwrap_or_default()
 }
 
-/// A judge that finds nothing is no judge.
+/// The checker must detect each kind of violation.
 #[cfg(test)]
 mod tests {
     use super::*;

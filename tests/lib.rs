@@ -1,6 +1,6 @@
-//! Tests of the whole: `e2e/` starts clusters by `trireme up`, `compose/` by Docker Compose. Here is what both judge by:
-//! whether anything that was acknowledged got lost, and whether the trace of an apply is whole; and a user who asks for a
-//! certificate.
+//! End-to-end tests: `e2e/` starts clusters with `trireme up`, and `compose/` with Docker Compose. This library has the
+//! checks that both share (no acknowledged write is lost, and the trace of an apply is complete), and a user who
+//! requests a certificate.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on ends")]
 
 pub mod certificates;

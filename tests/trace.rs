@@ -1,14 +1,14 @@
-//! When the trace of an apply is whole.
+//! Checks that the trace of an apply is complete.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail};
 use trireme_testkit::Span;
 
-/// Who takes part in an apply.
+/// The services that take part in an apply.
 const SERVICES: [&str; 6] = ["apiserver", "store", "controllers", "scheduler", "kubelet", "proxy"];
 
-/// What an apply of two Pods makes somebody tell, at least.
+/// The minimum spans for an apply of two Pods.
 const SPANS: [(&str, &str, usize); 6] = [
     ("kubelet", "cri.RunPodSandbox", 2),
     ("kubelet", "cri.CreateContainer", 2),
@@ -18,10 +18,10 @@ const SPANS: [(&str, &str, usize); 6] = [
     ("store", "mvcc.apply", 8),
 ];
 
-/// Of these spans those of the trace in which the Deployment was made.
+/// Selects the spans of the trace that created the Deployment.
 ///
 /// # Errors
-/// None was made.
+/// No Deployment was created.
 pub fn of_apply(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
     let root = spans
         .iter()
@@ -35,11 +35,11 @@ pub fn of_apply(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
     Ok(spans.iter().filter(|s| s.trace == root.trace).cloned().collect())
 }
 
-/// The trace of the apply that these spans tell of, if it is whole: every service, down to the containers and the rules, no
-/// orphan.
+/// Returns the apply's trace if it is complete: it has every service, down to the containers and proxy rules, and no
+/// orphans.
 ///
 /// # Errors
-/// What is missing, or does not belong there.
+/// A span is missing or unexpected.
 pub fn whole(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
     let trace = of_apply(spans)?;
     let services: BTreeSet<&str> = trace.iter().map(|s| s.service.as_str()).collect();
@@ -61,10 +61,10 @@ pub fn whole(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
     Ok(trace)
 }
 
-/// Whether every span's parent is in the trace too.
+/// Checks that every span's parent is in the trace.
 ///
 /// # Errors
-/// Those whose parent is not.
+/// Lists the spans whose parent is missing.
 pub fn no_orphans(trace: &[Span]) -> anyhow::Result<()> {
     let ids: BTreeSet<&str> = trace.iter().map(|s| s.id.as_str()).collect();
     let orphans: Vec<&Span> =
@@ -75,10 +75,10 @@ pub fn no_orphans(trace: &[Span]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether there are the spans that are wanted: of a service, with a name that begins so, at least so many.
+/// Checks for the expected spans, each given as a service, a name prefix and a minimum count.
 ///
 /// # Errors
-/// Those of which there are too few.
+/// Lists the spans of which there are too few.
 pub fn has_all(spans: &[Span], wanted: &[(&str, &str, usize)]) -> anyhow::Result<()> {
     for &(service, name, least) in wanted {
         let count = spans.iter().filter(|s| s.service == service && s.name.starts_with(name)).count();

@@ -1,11 +1,12 @@
-//! Figures, measured from outside, as tables. Each measurement starts an instance of its own with `$TRIREME_BIN`'s programs
-//! (`cargo xtask figures` gives it the release build). Figures depend on the machine: compare those of one run.
+//! Black-box benchmarks that print tables. Each starts its own instance from the binaries in `$TRIREME_BIN` (`cargo
+//! xtask bench` passes the release build). Results depend on the machine, so compare only those of one run.
 //!
-//! - `node` ([`startup`], [`memory`], [`pods`]): what an instance of one node costs and how quick it is (root, containerd);
-//! - `tracing` ([`tracing`]): what it costs to record traces;
-//! - `workers` ([`workers`]): how the throughput and the memory of controller workers go with their number;
-//! - `recorder` ([`recorder`]): what the recorder costs, and how its queries scale;
-//! - `api` ([`api`]): the API server beside kube-apiserver.
+//! - `node` ([`startup`], [`memory`], [`pods`]): resource usage and latency of a single-node instance (root,
+//!   containerd);
+//! - `tracing` ([`tracing`]): the overhead of recording traces;
+//! - `workers` ([`workers`]): how throughput and memory scale with the number of controller workers;
+//! - `recorder` ([`recorder`]): the recorder's overhead, and how its queries scale;
+//! - `api` ([`api`]): the API server compared with kube-apiserver.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command that prints")]
 
 mod api;
@@ -25,7 +26,7 @@ use kube::{
 };
 use trireme_testkit::{Cluster, Collector, Options};
 
-/// Pods that are started one after another.
+/// The number of Pods, which are started one at a time.
 const PODS: usize = 10;
 
 /// Figures of Trireme.
@@ -55,7 +56,7 @@ enum What {
 }
 
 fn main() -> anyhow::Result<()> {
-    // A second install is refused and harmless.
+    // Installing it a second time fails harmlessly.
     let _installed_before = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     match Cli::parse().what {
@@ -77,7 +78,7 @@ fn node(runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
     runtime.block_on(pods::measure(&cluster, &collector))
 }
 
-/// A client as the administrator.
+/// A client with the administrator's credentials.
 async fn client(cluster: &Cluster) -> anyhow::Result<Client> {
     let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
     let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;

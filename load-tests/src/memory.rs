@@ -1,35 +1,35 @@
-//! What processes hold.
+//! The memory usage of processes.
 
 use std::time::Duration;
 
 use anyhow::Context as _;
 use trireme_testkit::Cluster;
 
-/// How long nothing happens before it is looked.
+/// The idle time before memory is measured.
 const IDLE: Duration = Duration::from_secs(30);
 
 /// The memory of a process, in MiB.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Memory {
     pub(crate) resident: f64,
-    /// Of it, what is no file's.
+    /// The part that is not file-backed.
     pub(crate) anonymous: f64,
 }
 
 impl Memory {
-    /// Of this process now (proc(5): `smaps_rollup`).
+    /// The current usage of a process (proc(5): `smaps_rollup`).
     pub(crate) fn of(pid: i32) -> anyhow::Result<Self> {
         let rollup = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
         Ok(Self { resident: kib(&rollup, "Rss:")? / 1024.0, anonymous: kib(&rollup, "Anonymous:")? / 1024.0 })
     }
 
-    /// The most that this process has had resident, in MiB (proc(5): `status`).
+    /// The peak resident memory of a process, in MiB (proc(5): `status`).
     pub(crate) fn peak(pid: i32) -> anyhow::Result<f64> {
         Ok(kib(&std::fs::read_to_string(format!("/proc/{pid}/status"))?, "VmHWM:")? / 1024.0)
     }
 }
 
-/// Prints what each service holds when nothing happens.
+/// Prints each service's idle memory usage.
 pub(crate) fn idle(cluster: &Cluster) -> anyhow::Result<()> {
     std::thread::sleep(IDLE);
     for process in cluster.processes()? {

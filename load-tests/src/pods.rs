@@ -1,4 +1,5 @@
-//! One Pod after another, from the request to Running as a watch sees it, and how much of that is the runtime's.
+//! Pod startup latency, one Pod at a time: from the request until a watch sees Running, and the runtime's share of
+//! that.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,7 +13,7 @@ use kube::{
 use serde_json::json;
 use trireme_testkit::{Cluster, Collector, Span};
 
-/// The longest a Pod may take.
+/// The timeout for one Pod to start.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints medians.
@@ -33,7 +34,7 @@ pub(crate) async fn measure(cluster: &Cluster, collector: &Collector) -> anyhow:
     Ok(())
 }
 
-/// Nanoseconds since 1970 of the request and of the event that says Running.
+/// The Unix times, in nanoseconds, of the request and of the Running event.
 async fn run(pods: &Api<Pod>, name: &str) -> anyhow::Result<(u64, u64)> {
     let watch = pods.watch(&WatchParams::default().fields(&format!("metadata.name={name}")), "0").await?;
     pin_mut!(watch);
@@ -60,7 +61,7 @@ fn now() -> anyhow::Result<u64> {
     Ok(u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos())?)
 }
 
-/// The spans of the trace that created this Pod, once the kubelet's are there.
+/// The spans of the trace that created this Pod, once the kubelet's have arrived.
 async fn trace(collector: &Collector, name: &str) -> anyhow::Result<Vec<Span>> {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
@@ -75,7 +76,7 @@ async fn trace(collector: &Collector, name: &str) -> anyhow::Result<Vec<Span>> {
     }
 }
 
-/// Nanoseconds between `from` and `to` during which a call of the runtime was under way.
+/// The nanoseconds between `from` and `to` during which a runtime call was in progress.
 fn covered(spans: &[Span], from: u64, to: u64) -> u64 {
     let mut calls: Vec<(u64, u64)> = spans
         .iter()

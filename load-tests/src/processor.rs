@@ -1,4 +1,4 @@
-//! What the processors did, and for whom.
+//! CPU time, in total and per process.
 
 use anyhow::Context as _;
 
@@ -13,8 +13,8 @@ pub(crate) fn used(pids: &[i32]) -> anyhow::Result<f64> {
     Ok(ticks / a_second()?)
 }
 
-/// Seconds that the cores have worked for processes of this machine, or could not because others had them (proc(5): `user`,
-/// `nice`, `system` and `steal` of `/proc/stat`).
+/// The CPU seconds that this machine's processes used or that were stolen (proc(5): `user`, `nice`, `system` and
+/// `steal` of `/proc/stat`).
 pub(crate) fn busy() -> anyhow::Result<f64> {
     let stat = std::fs::read_to_string("/proc/stat")?;
     let all = stat.lines().find_map(|line| line.strip_prefix("cpu ")).context("/proc/stat")?;
@@ -26,7 +26,7 @@ fn sum<'a>(fields: impl Iterator<Item = &'a str>) -> anyhow::Result<f64> {
     fields.map(|field| anyhow::Ok(field.parse::<f64>()?)).sum()
 }
 
-/// How many clock ticks a second has.
+/// The number of clock ticks per second.
 fn a_second() -> anyhow::Result<f64> {
     Ok(nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK)?.context("CLK_TCK")? as f64)
 }
@@ -42,7 +42,7 @@ mod tests {
         let begun = Instant::now();
         while begun.elapsed() < Duration::from_secs(10) && super::used(&own)? < used + 0.1 {}
         assert!(super::used(&own)? >= used + 0.1);
-        // What the kernel tells of the whole may be a tick behind.
+        // The kernel's total may lag by one tick.
         assert!(super::busy()? >= busy + 0.05);
         Ok(())
     }

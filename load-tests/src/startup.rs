@@ -1,4 +1,4 @@
-//! From the start of the first process to an API that is ready, and to a node that is.
+//! The time from the start of the first process until the API is ready, and until the node is.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,12 +7,12 @@ use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Client, api::ListParams};
 use trireme_testkit::{Cluster, Options};
 
-/// How often it is asked.
+/// The poll interval.
 const INTERVAL: Duration = Duration::from_millis(5);
-/// The longest that is waited.
+/// The startup timeout.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Brings an instance up, asking all the time; prints the two times.
+/// Starts an instance while polling it, and prints both times.
 pub(crate) fn measure(runtime: &tokio::runtime::Runtime) -> anyhow::Result<Cluster> {
     let cluster = Cluster::new(Options::default())?;
     let (api, node) = std::thread::scope(|scope| {
@@ -54,7 +54,7 @@ async fn is_ready(client: &Client) -> bool {
     client.request_text(request).await.is_ok_and(|text| text == "ok")
 }
 
-/// When the first of the instance's processes began (proc(5): field 22 of `stat`, in clock ticks after boot).
+/// The start time of the instance's first process (proc(5): field 22 of `stat`, in clock ticks after boot).
 fn first_start(cluster: &Cluster) -> anyhow::Result<SystemTime> {
     let uptime = std::fs::read_to_string("/proc/uptime")?;
     let uptime: f64 = uptime.split_whitespace().next().context("uptime")?.parse()?;

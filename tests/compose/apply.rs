@@ -1,4 +1,4 @@
-//! An apply, followed in Jaeger.
+//! The trace of an apply in Jaeger.
 
 use std::time::Duration;
 

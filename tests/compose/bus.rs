@@ -1,5 +1,5 @@
-//! NATS as the bus meets it, in the image that the Compose file names: a server that restarts, one that falls silent, and a
-//! reader that is too slow. Whatever happens, a reader is told that it missed something, and nobody waits.
+//! The bus against NATS, in the image that the Compose file names: a server restart, an unresponsive server, and a slow
+//! subscriber. In each case the subscriber is notified that it missed something, and nothing blocks.
 
 use std::{
     sync::{
@@ -31,7 +31,7 @@ fn image() -> anyhow::Result<(&'static str, &'static str)> {
     Ok(("nats", line))
 }
 
-/// A server, a leader that publishes there and a reader.
+/// A server, a leader that publishes to it, and a subscriber.
 struct Scene {
     server: ContainerAsync<GenericImage>,
     publishing: Bus,
@@ -64,7 +64,7 @@ impl Scene {
         Ok(Self { server, publishing, listening, subscriber, publisher, head })
     }
 
-    /// Publishes revisions up to this one; never waits, whatever the server does.
+    /// Publishes revisions up to this one. It never blocks, regardless of the server's state.
     fn apply(&self, upto: i64) {
         let begun = Instant::now();
         for revision in self.head.load(Ordering::SeqCst) + 1..=upto {
@@ -82,14 +82,14 @@ impl Scene {
         assert!(begun.elapsed() < Duration::from_secs(1), "publishing took {:?}", begun.elapsed());
     }
 
-    /// Waits for a head of this revision: from then on a reader knows of everything before it.
+    /// Waits for a head with this revision, after which the subscriber knows of all earlier ones.
     async fn hears_of(&mut self, revision: i64) -> anyhow::Result<()> {
         let heard =
             async { while !matches!(self.subscriber.next().await, Hint::Head(head) if head.revision == revision) {} };
         timeout(TIMEOUT, heard).await.with_context(|| format!("no head of {revision} in time"))
     }
 
-    /// Waits until the reader is told that it may have missed something.
+    /// Waits until the subscriber is notified that it may have missed something.
     async fn is_interrupted(&mut self) -> anyhow::Result<()> {
         let told = async { while self.subscriber.next().await != Hint::Interrupted {} };
         timeout(TIMEOUT, told).await.context("nobody said that something is missing")
@@ -110,7 +110,7 @@ async fn a_server_that_restarts_is_joined_again() -> anyhow::Result<()> {
     scene.hears_of(30).await
 }
 
-/// A connection that stands and says nothing: only the heads that stay away tell.
+/// The connection stays open but silent, so only the missing heads reveal the fault.
 #[tokio::test]
 async fn a_server_that_falls_silent_is_noticed() -> anyhow::Result<()> {
     let mut scene = Scene::set().await?;
@@ -133,7 +133,7 @@ async fn a_server_that_falls_silent_is_noticed() -> anyhow::Result<()> {
     scene.hears_of(30).await
 }
 
-/// More than its client keeps for it: the server and the other readers are not held up, and it is told.
+/// The subscriber's client buffer overflows. It is notified, and neither the server nor other subscribers are blocked.
 #[tokio::test]
 async fn a_reader_that_is_too_slow_is_told() -> anyhow::Result<()> {
     let mut scene = Scene::set().await?;

@@ -1,4 +1,4 @@
-//! Certificates that users ask for.
+//! Certificate signing requests by users.
 
 use trireme_testkit::poll::{self, TIMEOUT};
 use trireme_tests::certificates::User;
@@ -8,7 +8,7 @@ use crate::stack::{Stack, docker};
 #[test]
 fn workers_sign_what_is_approved_and_nobody_else_has_the_key() -> anyhow::Result<()> {
     let stack = Stack::up()?;
-    // A test that is tried again has another key, and what a request asks for can't be changed.
+    // A retried test has a new key, and a request's spec is immutable.
     stack.kubectl("delete csr jane --ignore-not-found")?.ok()?;
     let jane = User::new("jane", "team-a")?;
     stack.kubectl_with("apply -f -", &jane.request("jane", "client auth").to_string())?.ok()?;

@@ -1,4 +1,4 @@
-//! Every container killed in turn, and a store member cut off, while clients write without pause.
+//! Kills every container in turn and partitions a store member, while clients write continuously.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use trireme_tests::history::History;
 
 use crate::stack::{Container, Stack, docker};
 
-/// How long a container may take to be well again.
+/// The timeout for a container to become healthy again.
 const BACK: Duration = Duration::from_secs(90);
 
 #[test]
@@ -25,7 +25,7 @@ fn nothing_acknowledged_is_lost_whoever_dies() -> anyhow::Result<()> {
     for container in &containers {
         history.more_writes()?;
         let killed = state(container, "{{.State.StartedAt}}")?;
-        // Not `docker kill`, after which Docker would leave it dead.
+        // Not `docker kill`, after which Docker would not restart it.
         kill(Pid::from_raw(pid(container)?), Signal::SIGKILL)?;
         is_back(container, &killed)?;
     }
@@ -46,8 +46,8 @@ fn nothing_acknowledged_is_lost_whoever_dies() -> anyhow::Result<()> {
     stack.kubectl("delete namespace faults --wait=false")?.ok().map(drop)
 }
 
-/// Waits until it says that it is well, and is not the start that was `killed`: for a moment Docker takes that one for the one
-/// that runs.
+/// Waits until the container is healthy and its start time differs from `killed`. Docker briefly reports the killed one
+/// as running.
 fn is_back(container: &Container, killed: &str) -> anyhow::Result<()> {
     poll::until(&format!("{} is back", container.name), BACK, || {
         let state = state(container, "{{.State.Running}} {{.State.Health.Status}} {{.State.StartedAt}}")?;
@@ -56,12 +56,13 @@ fn is_back(container: &Container, killed: &str) -> anyhow::Result<()> {
     })
 }
 
-/// What Docker says of a container.
+/// The output of `docker inspect` for a container.
 fn state(container: &Container, format: &str) -> anyhow::Result<String> {
     Ok(docker(&["inspect", "--format", format, &container.id])?.trim().to_owned())
 }
 
-/// The first process of a container, as the Docker Engine numbers it: the tests have to be in its pid namespace.
+/// The PID of a container's first process as the Docker Engine sees it. The tests must run in the engine's PID
+/// namespace.
 fn pid(container: &Container) -> anyhow::Result<i32> {
     let pid = state(container, "{{.State.Pid}}")?.parse()?;
     if pid > 0 { Ok(pid) } else { bail!("{} does not run", container.name) }

@@ -1,4 +1,4 @@
-//! What Jaeger's API answers.
+//! Queries Jaeger's API.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use serde_json::Value;
 use trireme_testkit::Span;
 
-/// The creation of a Deployment, as the API server names it.
+/// The API server's span name for creating a Deployment.
 const CREATION: &str = "POST /apis/apps/v1/namespaces/{namespace}/deployments";
 
 /// The spans of the newest trace that created a Deployment.
@@ -55,7 +55,7 @@ fn read(span: &Value, services: &serde_json::Map<String, Value>) -> anyhow::Resu
     })
 }
 
-/// Jaeger's answer, from the port that the Compose file publishes.
+/// Sends a request to Jaeger on the port that the Compose file publishes.
 fn get(path: &str) -> anyhow::Result<Value> {
     use std::io::{Read as _, Write as _};
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", 16686))?;

@@ -1,4 +1,4 @@
-//! Down and up again.
+//! Stops and restarts the stack.
 
 use std::{collections::BTreeSet, time::Duration};
 

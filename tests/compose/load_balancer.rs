@@ -40,7 +40,7 @@ fn localhost_reaches_a_pod_through_a_load_balancer_and_through_traefik() -> anyh
             ("scheduler", "schedule balanced/web", 2),
             ("cloud-controller", "reconcile service balanced/web", 1),
             ("cloud-controller", "cloud.EnsureLoadBalancer", 1),
-            ("apiserver", "PATCH services", 2),
+            ("apiserver", "PATCH /api/v1/namespaces/{namespace}/services/", 2),
         ];
         has_all(&trace, &spans).and_then(|()| no_orphans(&trace))
     })?;

@@ -1,10 +1,12 @@
-//! `docker-compose.yml`, as users start it, and NATS as the bus meets it.
+//! Tests of `docker-compose.yml` as users start it, and of the bus against NATS.
 //!
-//! They need a Docker Engine that has the file's images and whose published ports can be reached: `cargo xtask compose` runs
-//! them in one of its own. All but the bus' share one stack, which the first brings up and each leaves whole.
+//! They need a Docker Engine that has the file's images and whose published ports are reachable. `cargo xtask compose`
+//! runs them in a private one. All but the bus tests share one stack, which the first test starts and each test leaves
+//! intact.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on ends")]
 
 mod apply;
+mod backup;
 mod bus;
 mod certificates;
 mod cloud_database;
@@ -18,3 +20,5 @@ mod recorder_database;
 mod registry;
 mod scale;
 mod stack;
+mod tutorial;
+mod upgrade;

@@ -1,4 +1,4 @@
-//! More workers, more nodes, and back.
+//! Scales the workers and nodes up and down again.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -22,7 +22,7 @@ fn workers_and_nodes_scale() -> anyhow::Result<()> {
     let nodes: BTreeSet<&str> = pods.iter().filter_map(|pod| pod["spec"]["nodeName"].as_str()).collect();
     assert_eq!(nodes.len(), NODES, "{nodes:?}");
     runtimes_agree(&stack)?;
-    // The API servers reach Pods on every node, as webhooks need it.
+    // The API servers can reach Pods on every node, which webhooks require.
     for pod in &pods {
         let name = text(&pod["metadata"]["name"]);
         let said = stack.kubectl(&format!("get --raw /api/v1/namespaces/scaled/pods/{name}/proxy/who"))?.ok()?;
@@ -36,7 +36,7 @@ fn workers_and_nodes_scale() -> anyhow::Result<()> {
     stack.kubectl("delete namespace scaled --wait=false")?.ok().map(drop)
 }
 
-/// Waits until so many workers have all shards between them, each at least half of an even share.
+/// Waits until `count` workers hold all shards between them, each at least half of an even share.
 fn shared_by(stack: &Stack, count: usize) -> anyhow::Result<()> {
     poll::until(&format!("{count} workers share"), Duration::from_secs(60), || {
         let containers = stack.containers(&["controllers"])?;

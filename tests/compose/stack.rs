@@ -1,4 +1,4 @@
-//! The stack of `docker-compose.yml`, and what the tests ask it.
+//! The stack of `docker-compose.yml`, and helpers to query it.
 
 use std::{
     path::{Path, PathBuf},
@@ -12,7 +12,7 @@ use trireme_testkit::kubectl::{self, Output};
 /// The example that the README applies.
 pub(crate) const WEB: &str = include_str!("../../examples/web.yaml");
 
-/// How many nodes there are.
+/// The number of nodes.
 pub(crate) const NODES: usize = 3;
 
 /// The running stack.
@@ -29,45 +29,52 @@ pub(crate) struct Container {
 }
 
 impl Stack {
-    /// `docker compose up`, until all of it is well; what runs already stays.
+    /// A handle that starts nothing.
+    pub(crate) fn new() -> anyhow::Result<Self> {
+        Ok(Self { folder: tempfile::tempdir()? })
+    }
+
+    /// Runs `docker compose up` and waits until every service is healthy. Running containers are reused.
     pub(crate) fn up() -> anyhow::Result<Self> {
-        let stack = Self { folder: tempfile::tempdir()? };
+        let stack = Self::new()?;
         stack.scale(1)?;
-        // As the README has it.
+        // The same command as in the README.
         stack.compose(&["cp", "pki:/pki/admin.kubeconfig", &stack.kubeconfig().display().to_string()])?;
         Ok(stack)
     }
 
-    /// The same with so many controller workers. The nodes are as many in all tests: one that goes is missed for a while.
+    /// Brings the stack up with this many controller workers. All tests use the same number of nodes, because a removed
+    /// Node lingers for a while.
     pub(crate) fn scale(&self, workers: usize) -> anyhow::Result<()> {
         let up = ["up", "--detach", "--wait", "--wait-timeout=180", "--pull=never", "--no-build"];
         let scale = ["--scale", &format!("node={NODES}"), "--scale", &format!("controllers={workers}")];
         self.compose(&[&up[..], &scale].concat()).map(drop)
     }
 
-    /// Where the administrator's kubeconfig was copied to.
+    /// The path of the copied administrator's kubeconfig.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.folder.path().join("kubeconfig")
     }
 
-    /// `docker compose ARGUMENTS`: what it printed.
+    /// Runs `docker compose ARGUMENTS` and returns its output.
     pub(crate) fn compose(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docker-compose.yml");
         docker(&[&["compose", "--file", &file.display().to_string()], arguments].concat())
     }
 
-    /// kubectl as the administrator; the arguments are separated by blanks.
+    /// Runs kubectl as the administrator. The arguments are separated by spaces.
     pub(crate) fn kubectl(&self, arguments: &str) -> anyhow::Result<Output> {
         self.kubectl_with(arguments, "")
     }
 
-    /// The same with something on its standard input.
+    /// Runs kubectl with this standard input.
     pub(crate) fn kubectl_with(&self, arguments: &str, input: &str) -> anyhow::Result<Output> {
         let words: Vec<&str> = arguments.split_whitespace().collect();
         kubectl::run(kubectl::command(&self.kubeconfig(), self.folder.path(), &words), input)
     }
 
-    /// Applies the example in a namespace of its own, which a test that is tried again finds there, and waits until its Pods serve.
+    /// Applies the example in its own namespace, which may exist already in a retried test, and waits until its Pods
+    /// serve.
     pub(crate) fn apply_web(&self, namespace: &str) -> anyhow::Result<()> {
         let own = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
         self.kubectl_with("apply -f -", &own.to_string())?.ok()?;
@@ -80,7 +87,7 @@ impl Stack {
         self.kubectl(&format!("rollout status deployment/web --namespace {namespace} --timeout=120s"))?.ok().map(drop)
     }
 
-    /// The items of a list, as `kubectl get` gives them.
+    /// The items of a list from `kubectl get`.
     pub(crate) fn items(&self, what: &str) -> anyhow::Result<Vec<Value>> {
         let list = self.kubectl(&format!("get {what} -o json"))?.json()?;
         Ok(list["items"].as_array().context("not a list")?.clone())
@@ -98,7 +105,7 @@ impl Stack {
     }
 }
 
-/// `docker ARGUMENTS`: what it printed.
+/// Runs `docker ARGUMENTS` and returns its output.
 pub(crate) fn docker(arguments: &[&str]) -> anyhow::Result<String> {
     let program = std::env::var_os("DOCKER").unwrap_or_else(|| "docker".into());
     let registries = crate::registry::files()?;

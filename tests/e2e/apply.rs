@@ -1,4 +1,4 @@
-//! The main job: a Deployment and its Service become running containers that answer.
+//! The main scenario: a Deployment and its Service become running containers that serve requests.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ fn a_deployment_runs_and_its_service_answers_from_both_pods() -> anyhow::Result<
     Ok(())
 }
 
-/// Down and up again: everything is as it was.
+/// All state survives `down` and `up`.
 #[test]
 fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;

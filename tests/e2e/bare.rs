@@ -1,9 +1,9 @@
 //! The README's two commands on a bare machine: a fresh Debian root in its own mount, PID, host name and network
-//! namespaces, with the clone, Rust and kubectl added and nothing else.
+//! namespaces, with only the clone, Rust and kubectl added.
 //!
-//! It downloads, compiles everything for release, and takes about half an hour on two cores, so the gate leaves it
-//! out: `cargo xtask e2e --run-ignored only bare`. `$TRIREME_BARE_TARGET` names a folder of this machine that becomes the
-//! clone's target folder, so that the next run compiles less.
+//! It downloads packages, builds everything for release, and takes about half an hour on two cores, so CI skips it. Run
+//! it with `cargo xtask e2e --run-ignored only bare`. `$TRIREME_BARE_TARGET` names a host directory to use as the
+//! clone's target directory, so that the next run compiles less.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "half an hour should say what it does")]
 
 use std::fs;
@@ -17,12 +17,12 @@ use trireme_testkit::{installed, poll};
 
 use crate::support::is_ready;
 
-/// What Debian's own packages `rustc` and `cargo` bring along: a linker, and the certificates of the crate registry.
-/// The test itself runs `ps`.
+/// What Debian's `rustc` and `cargo` packages would install: a linker, and CA certificates for the crate registry. The
+/// test itself runs `ps`.
 const WITH_RUST: &str = "gcc,libc6-dev,ca-certificates,procps";
-/// What any machine on this network has: its name servers and the certificates it trusts.
+/// The host's name servers and trusted CAs, which any machine on this network has.
 const OF_THE_HOST: [&str; 2] = ["/etc/resolv.conf", "/etc/ssl/certs/ca-certificates.crt"];
-/// The machine's addresses: ours, its own, the network.
+/// The host's address, the machine's address, and their subnet.
 const NETWORK: [&str; 3] = ["10.254.77.1", "10.254.77.2", "10.254.77.0/24"];
 const NAMESPACE: &str = "trireme-bare";
 const LINK: &str = "tri-bare";
@@ -41,7 +41,7 @@ fn two_commands_on_a_bare_machine() -> anyhow::Result<()> {
 fn check(machine: &mut Machine) -> anyhow::Result<()> {
     let said = machine.run("cd ~/trireme && cargo xtask up")?;
     println!("{said}");
-    // What it tells its user to type.
+    // The commands that it prints for the user to run.
     let export = |name: &str| said.lines().map(str::trim).find(|l| l.starts_with(&format!("export {name}=")));
     let exports = [export("KUBECONFIG"), export("CONTAINERD_ADDRESS")];
     let exports: Vec<&str> = exports.into_iter().map(|e| e.context("no such line")).collect::<Result<_, _>>()?;
@@ -75,7 +75,7 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
 
     println!("{}", machine.run("cd ~/trireme && cargo xtask up")?);
     println!("{}", machine.run("cd ~/trireme && target/release/trireme down")?);
-    // By their names: arguments hold the same words, of the shell that asks too.
+    // Match by process name, because command lines contain the same words, including this shell's.
     let left = machine.run("ps -eo stat=,comm= | grep -E '^[^Z]\\S* +(trireme-|containerd|nats-server)' || true")?;
     assert_eq!(left, "", "`down` stops it all");
     println!("{}", machine.run("cd ~/trireme && cargo xtask up --no-build")?);
@@ -91,13 +91,13 @@ fn uid(object: &Value) -> Option<&str> {
     object["metadata"]["uid"].as_str()
 }
 
-/// A root of its own with a process that holds its namespaces. Dropped, everything in it is killed and removed.
+/// A root filesystem with a process that holds its namespaces. On drop, everything in it is killed and removed.
 struct Machine {
     root: tempfile::TempDir,
     init: Child,
-    /// The same process as the host numbers it.
+    /// The host PID of that process.
     pid: u32,
-    /// What its user has typed into the shell before.
+    /// The shell commands that the user has already entered.
     shell: String,
 }
 
@@ -153,7 +153,7 @@ impl Machine {
         children.split_whitespace().next().with_context(|| format!("{file} is empty"))?.parse().map_err(Into::into)
     }
 
-    /// What a command line of the machine's root prints.
+    /// Runs a command line as the machine's root user and returns its output.
     fn run(&self, line: &str) -> anyhow::Result<String> {
         let pid = self.pid.to_string();
         let path = "/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -182,7 +182,7 @@ impl Drop for Machine {
     }
 }
 
-/// The machine's network: one link to this host, which translates its addresses.
+/// Sets up the machine's network: one link to the host, with NAT.
 fn network() -> anyhow::Result<()> {
     let [ours, its, all] = NETWORK;
     let lines = format!(

@@ -1,4 +1,4 @@
-//! Who gets onto the bus. What is published there goes into API servers' caches, roles among it.
+//! Access control of the bus. Published messages end up in API server caches, including roles.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -22,7 +22,7 @@ const FORGERY: &str = "PUB watch.1 2\r\n{}\r\nPING\r\n";
 #[test]
 fn only_members_publish_and_only_api_servers_hear() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver"))?;
-    // They themselves get on it.
+    // The services themselves can connect.
     for service in ["store-1", "apiserver"] {
         poll::until("the bus is joined", LONG, || {
             let log = cluster.log(service);
@@ -46,7 +46,7 @@ fn only_members_publish_and_only_api_servers_hear() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A connection whose server has introduced itself.
+/// Connects and reads the server's greeting.
 fn connect(port: u16) -> anyhow::Result<(String, TcpStream)> {
     let stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
@@ -55,7 +55,7 @@ fn connect(port: u16) -> anyhow::Result<(String, TcpStream)> {
     Ok((introduction, stream))
 }
 
-/// The same, secured with a certificate of this name, or none.
+/// Connects over TLS, with the client certificate of this name or with none.
 fn secured(port: u16, pki: &Path, name: Option<&str>) -> anyhow::Result<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(pki.join("store-ca.crt"))?)?;
@@ -73,10 +73,10 @@ fn secured(port: u16, pki: &Path, name: Option<&str>) -> anyhow::Result<StreamOw
     Ok(StreamOwned::new(connection, connect(port)?.1))
 }
 
-/// What the server answers before it falls silent or hangs up.
+/// The server's output until it goes silent or closes the connection.
 fn said(stream: &mut (impl std::io::Read + std::io::Write), lines: &str) -> String {
     let hello = "CONNECT {\"verbose\":false,\"pedantic\":false,\"tls_required\":true}\r\n";
-    // One who is refused may be hung up on before all is sent.
+    // The server may close a rejected client's connection before everything is sent.
     let _sent = stream.write_all(format!("{hello}{lines}").as_bytes()).and_then(|()| stream.flush());
     let (mut answer, mut line) = (String::new(), String::new());
     let mut reader = BufReader::new(stream);

@@ -1,4 +1,4 @@
-//! A user asks for a certificate and, once that is approved, comes in with it.
+//! A user requests a certificate and, after approval, authenticates with it.
 
 use anyhow::bail;
 use serde_json::json;

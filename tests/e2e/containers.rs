@@ -1,4 +1,4 @@
-//! The containers of a node as containerd sees them, beside what the API says.
+//! A node's containers as containerd sees them, for comparison with the API.
 
 use std::process::Command;
 
@@ -10,7 +10,7 @@ use nix::{
 use serde_json::Value;
 use trireme_testkit::Cluster;
 
-/// Where a node's own containerd serves.
+/// The socket of a node's own containerd.
 pub(crate) fn socket(cluster: &Cluster, node: u8) -> anyhow::Result<String> {
     let config = cluster.state().join(format!("nodes/{node}/containerd/config.toml"));
     let config = std::fs::read_to_string(&config).with_context(|| config.display().to_string())?;
@@ -45,7 +45,7 @@ pub(crate) fn kill_process(cluster: &Cluster, node: u8, id: &str) -> anyhow::Res
     kill(Pid::from_raw(pid), Signal::SIGKILL).context("kill")
 }
 
-/// What all containers of a node said, as far as the node keeps it.
+/// The retained logs of all containers on a node.
 pub(crate) fn logs(cluster: &Cluster, node: u8) -> anyhow::Result<String> {
     let mut folders = vec![cluster.state().join(format!("nodes/{node}/pod-logs"))];
     let mut said = String::new();

@@ -1,8 +1,8 @@
-//! Kinds that users define, as kubectl meets them.
+//! Custom resources through kubectl.
 
 use trireme_testkit::{Cluster, Options};
 
-/// As in the documentation of definitions.
+/// The example from the CRD documentation.
 pub(crate) const DEFINITION: &str = "
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition

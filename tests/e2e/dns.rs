@@ -1,4 +1,4 @@
-//! Names, as Pods resolve them.
+//! DNS resolution from Pods.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -10,12 +10,12 @@ use trireme_testkit::{Cluster, Options, poll};
 use crate::containers;
 use crate::support::{LONG, WEB, items, ready_pods};
 
-/// The type of records that tell ports.
+/// The SRV record type.
 const SRV: u16 = 33;
-/// The code of a name that there is not.
+/// The response code for a name that does not exist.
 const NXDOMAIN: u8 = 3;
 
-/// The same Pods without an address for all of them.
+/// A headless Service for the same Pods.
 const HEADLESS: &str = r"
 apiVersion: v1
 kind: Service
@@ -59,7 +59,7 @@ fn pods_resolve_names_also_while_the_api_server_is_away() -> anyhow::Result<()> 
         }
         poll::until(&format!("the port is told {when}"), LONG, || {
             let told = ask(&server, "_http._tcp.web.default.svc.cluster.local", SRV)?;
-            // Port and target; before them stand priority and weight.
+            // The port and target, which follow the priority and weight.
             let wanted = [&80_u16.to_be_bytes()[..], &wire("web.default.svc.cluster.local")].concat();
             ensure!(told.windows(wanted.len()).any(|part| part == wanted), "{}", String::from_utf8_lossy(&told));
             Ok(())
@@ -71,7 +71,7 @@ fn pods_resolve_names_also_while_the_api_server_is_away() -> anyhow::Result<()> 
     check("without an API server")
 }
 
-/// Proxy and DNS say soon that they have followed.
+/// Waits until the proxy and DNS report that they have applied the revision.
 fn how_far(cluster: &Cluster, revision: i64) -> anyhow::Result<()> {
     for (role, name) in [("proxy", "trireme-proxy-node-1"), ("dns", "trireme-dns-host")] {
         poll::until(&format!("{role} says that it has revision {revision}"), LONG, || {
@@ -90,13 +90,13 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// A name as it stands in a message (RFC 1035, 3.1).
+/// A name in wire format (RFC 1035, 3.1).
 fn wire(name: &str) -> Vec<u8> {
     let labels = name.split('.').flat_map(|label| [&[label.len() as u8], label.as_bytes()].concat());
     labels.chain([0]).collect()
 }
 
-/// Asks the cluster's DNS where it answers; the answer's bytes.
+/// Queries the cluster's DNS server and returns the raw response.
 fn ask(server: &str, name: &str, kind: u16) -> anyhow::Result<Vec<u8>> {
     // An id, recursion desired, one question; its type and the class IN.
     let head = [0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
@@ -124,7 +124,7 @@ fn resolver() -> anyhow::Result<SocketAddr> {
             let is_known = name.to_ascii_lowercase() == known;
             let kind = &buffer[12 + name.len()..][..2];
             let question = &buffer[12..12 + name.len() + 4];
-            // The name is that of the question; A, IN, kept for 60 s, four bytes.
+            // A pointer to the question's name, type A, class IN, a TTL of 60 s, and four bytes of data.
             let record = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 192, 0, 2, 53];
             let record = if is_known && kind == [0, 1] { &record[..] } else { &[] };
             let (code, count) = (if is_known { 0 } else { NXDOMAIN }, u8::from(!record.is_empty()));

@@ -1,4 +1,4 @@
-//! Every service killed in turn, and all at once, while clients write without pause.
+//! Kills every service in turn, and then all at once, while clients write continuously.
 
 use trireme_testkit::{Cluster, Options};
 use trireme_tests::history::History;
@@ -29,7 +29,7 @@ fn killing_services_loses_and_doubles_nothing() -> anyhow::Result<()> {
     ready_pods(&cluster, "app=web", 3).map(|_| ())
 }
 
-/// The bus away for a while, then back: a hint is a hint.
+/// The bus is unavailable for a while. Its messages are only hints, so nothing is lost.
 #[test]
 fn the_bus_may_go_away() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver"))?;

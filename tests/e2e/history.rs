@@ -212,7 +212,7 @@ fn the_cluster_works_without_the_recorder(cluster: &Cluster) -> anyhow::Result<(
     Ok(())
 }
 
-/// The changes of an object, once there are so many.
+/// Waits until an object has `count` recorded changes, and returns them.
 fn recorded(cluster: &Cluster, arguments: &str, count: usize) -> anyhow::Result<Vec<Value>> {
     poll::until("the changes are recorded", LONG, || {
         let changes = changes(cluster, arguments)?;

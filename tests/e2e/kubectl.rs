@@ -1,8 +1,8 @@
-//! What kubectl says against Trireme is what it says against Kubernetes.
+//! kubectl prints the same against Trireme as against Kubernetes.
 //!
-//! `sessions/*.session` were recorded once from kubectl 1.37 against Kubernetes 1.37.2 with the same images; what must
-//! differ from run to run (addresses, ages, generated names, digests) is replaced by words on both sides. A session is
-//! run in order, in a namespace of its own:
+//! `sessions/*.session` were recorded once from kubectl 1.37 against Kubernetes 1.37.2 with the same images. Values that
+//! differ between runs (addresses, ages, generated names, digests) are replaced by placeholders on both sides. A session
+//! runs in order, in its own namespace:
 //!
 //! ```text
 //! $ kubectl get pods            a command, what it printed (`! ` before standard error), `[exit 1]` unless 0
@@ -10,7 +10,7 @@
 //! < FILE                        standard input of the next command
 //! ```
 //!
-//! `TRIREME_RECORD=KUBECONFIG` records them anew against that cluster.
+//! `TRIREME_RECORD=KUBECONFIG` records them again against that cluster.
 
 use std::{fmt::Write as _, path::Path, process::Command, time::Duration};
 
@@ -59,7 +59,7 @@ enum Mode {
     Replay,
 }
 
-/// The commands of a session, each with what it printed.
+/// The commands of a session, each with its output.
 fn blocks(session: &str) -> impl Iterator<Item = String> {
     let mut blocks: Vec<String> = Vec::new();
     for line in session.lines().filter(|l| !l.starts_with('#')) {
@@ -77,7 +77,7 @@ fn blocks(session: &str) -> impl Iterator<Item = String> {
     blocks.into_iter()
 }
 
-/// Runs a session; gives it back with what was printed now.
+/// Runs a session and returns it with the current output.
 fn run(kubeconfig: &Path, folder: &Path, session: &str, mode: Mode) -> anyhow::Result<String> {
     let mut out: String = session.lines().take_while(|l| l.starts_with('#')).fold(String::new(), |s, l| s + l + "\n");
     let normal = Normal::new()?;
@@ -103,7 +103,7 @@ fn run(kubeconfig: &Path, folder: &Path, session: &str, mode: Mode) -> anyhow::R
                 });
                 if same.is_ok() { wanted } else { last }
             }
-            // What a cluster at rest prints: the same thing twice, two seconds apart.
+            // The output is stable once it is the same twice, two seconds apart.
             (true, Mode::Record) => poll::until(command, LONG, || {
                 let first = once()?;
                 std::thread::sleep(Duration::from_secs(2));
@@ -141,7 +141,7 @@ fn shell(kubeconfig: &Path, command: &str, input: &str) -> anyhow::Result<String
     Ok(text)
 }
 
-/// Replaces what must differ from run to run.
+/// Replaces values that differ between runs.
 struct Normal(Vec<(Regex, &'static str)>);
 
 impl Normal {

@@ -1,4 +1,4 @@
-//! What goes wrong on nodes, and what becomes of it.
+//! Node failures and their handling.
 
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ fn a_silent_node_loses_its_pods_and_comes_back() -> anyhow::Result<()> {
     );
     cluster.apply(&manifest)?;
     let pods = ready_pods(&cluster, "app=web", 2)?;
-    // As upstream's tests ask a kubelet. The first node shares this machine's network, where somebody may have that port.
+    // Upstream's tests reach a kubelet this way. The first node shares the host's network, where that port may be in
+    // use.
     let there = cluster.kubectl("get --raw /api/v1/nodes/node-2:10250/proxy/pods")?.json()?;
     assert_eq!(there["kind"], "PodList", "{there}");
     let node = pods[0]["spec"]["nodeName"].as_str().context("nodeName")?.to_owned();
@@ -103,7 +104,7 @@ fn a_silent_node_loses_its_pods_and_comes_back() -> anyhow::Result<()> {
     })
 }
 
-/// The whole control plane away for a minute: Services answer, and the kubelet restarts a container by itself.
+/// The whole control plane is down for a minute. Services keep working, and the kubelet restarts a container by itself.
 #[test]
 fn a_node_goes_on_without_its_control_plane() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;

@@ -1,11 +1,12 @@
-//! The whole, as users meet it: real kubectl against an instance of its own, real containers on containerd.
+//! End-to-end tests: real kubectl against a dedicated instance, with real containers on containerd.
 //!
-//! Every test brings up what it needs in a temporary state directory. They need root and what `cargo xtask setup`
-//! installs; `cargo xtask e2e` runs them.
+//! Every test starts what it needs in a temporary state directory. The tests need root and the tools that `cargo xtask
+//! setup` installs. `cargo xtask e2e` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on ends")]
 
 mod application;
 mod apply;
+mod backup;
 mod bare;
 mod bus;
 mod certificates;

@@ -1,4 +1,4 @@
-//! The pages for users say what is so.
+//! Checks the user documentation against the binaries.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Context as _;
 use regex::Regex;
 
-/// Each service has a page, and every flag that its page names is one that the program has.
+/// Each service has a page, and every flag on that page exists in the binary.
 #[test]
 fn every_service_has_a_page_that_names_its_flags() -> anyhow::Result<()> {
     let programs = trireme_testkit::program()?;
@@ -35,7 +35,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The flags that a page names and a program's help does not.
+/// The flags that a page names but the binary's help does not.
 fn absent(page: &str, help: &str) -> anyhow::Result<Vec<String>> {
     let flag = Regex::new(r"`(--[a-z0-9-]+)")?;
     let has = |flag: &str| help.split(|c: char| c.is_whitespace() || "=[,".contains(c)).any(|word| word == flag);

@@ -1,4 +1,5 @@
-//! What a namespace may use: charged, refused and given back, of kinds that users define too; and how those who make Pods meet it.
+//! Resource quotas: charging, rejection and release, also for custom resources, and their effect on controllers that
+//! create Pods.
 
 use anyhow::bail;
 use serde_json::{Value, json};
@@ -59,7 +60,7 @@ fn a_quota_counts_what_it_names_and_holds_whoever_makes_pods() -> anyhow::Result
     uses(&cluster, json!({CRON_TABS: "0", "pods": "0", "requests.cpu": "0"}))
 }
 
-/// Waits until the quota says that so much is used.
+/// Waits until the quota reports this usage.
 fn uses(cluster: &Cluster, expected: Value) -> anyhow::Result<()> {
     poll::until(&format!("used: {expected}"), LONG, || {
         let quota = cluster.kubectl("get quota small -o json")?.json()?;

@@ -1,4 +1,4 @@
-//! Runtime handlers that the user names, by their RuntimeClasses.
+//! User-configured runtime handlers, selected through RuntimeClasses.
 
 use anyhow::bail;
 use trireme_testkit::{Cluster, Options, poll};
@@ -38,7 +38,7 @@ fn a_runtime_class_is_run_by_its_handler() -> anyhow::Result<()> {
         poll::until("the service account of Pods", LONG, || cluster.apply(&pod(class)))?;
     }
     ready_pods(&cluster, "class=second", 1)?;
-    // The runtime is asked for the handler, not for the class.
+    // The runtime receives the handler's name, not the class's.
     poll::until("the refusal", LONG, || {
         let events = cluster.kubectl("get events --field-selector involvedObject.name=missing")?.ok()?;
         if !events.contains("\"nobody\"") {

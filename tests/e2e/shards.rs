@@ -1,5 +1,6 @@
-//! Controller workers that share the shards, in trouble: they start, end, are killed, and are stopped past their claim and
-//! woken, while Deployments roll without pause and two API servers answer. What the store kept is the proof.
+//! Sharded controller workers under faults. Workers are started, terminated, killed, and paused past their lease
+//! duration and resumed, while Deployments roll continuously against two API servers. The store's history is then
+//! verified.
 
 mod judge;
 mod record;
@@ -26,11 +27,11 @@ use trireme_testkit::{Cluster, Options, poll};
 use crate::support::{LONG, client};
 use workers::Workers;
 
-/// A worker that is silent for so long has lost its claims.
+/// A worker that does not renew for this long loses its shard leases.
 const CLAIM: Duration = Duration::from_secs(10);
-/// For so long there is trouble.
+/// How long faults are injected.
 const TROUBLE: Duration = Duration::from_secs(60);
-/// A Deployment each, whose Pods never run, as there is no node.
+/// Each has one Deployment, whose Pods never run because there is no node.
 const NAMESPACES: usize = 12;
 
 #[test]
@@ -46,7 +47,7 @@ fn workers_in_trouble_keep_the_laws() -> anyhow::Result<()> {
 
     workers.start()?;
     let end = Instant::now() + TROUBLE;
-    // The same trouble each time, as far as the machine lets it be.
+    // The fault sequence is the same in every run, as far as timing allows.
     for step in (0_usize..).take_while(|_| Instant::now() < end) {
         match step % 6 {
             0 | 1 | 3 => workers.start()?,
@@ -57,14 +58,14 @@ fn workers_in_trouble_keep_the_laws() -> anyhow::Result<()> {
         workers.pass(Duration::from_secs(4))?;
     }
     workers.thaw()?;
-    // Whatever they still had in their hands is refused, at either API server.
+    // Both API servers reject any write that the paused workers still had pending.
     for door in workers.doors() {
         runtime.block_on(refused(&cluster, door, workers.stale()))?;
     }
     poll::until("the workers share the shards evenly", LONG, || workers.even())?;
     stop.store(true, Ordering::Relaxed);
     runtime.block_on(rolling)??;
-    // That never two work on a key is of no use where nobody does.
+    // Mutual exclusion is not enough: every key must also be reconciled.
     poll::until("each Deployment gets where it was sent last", LONG, || runtime.block_on(arrived(&client)))?;
     let history = runtime.block_on(record.end())?;
     let judged = judge::judge(&history, &workers.lives(), CLAIM)?;
@@ -74,7 +75,7 @@ fn workers_in_trouble_keep_the_laws() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes as a worker that lost its claims and did not notice.
+/// Writes as a worker that has not noticed the loss of its shard leases.
 async fn refused(cluster: &Cluster, door: &str, stale: &[Fence]) -> anyhow::Result<()> {
     let kubeconfig = cluster.state().join("pki/controllers.kubeconfig");
     let config = trireme_client::Config::from_kubeconfig(&kubeconfig, Some(door.to_owned()))?;
@@ -112,7 +113,7 @@ async fn deployments(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Every Deployment has all its Pods, and of its newest template.
+/// Checks that every Deployment has all its Pods, from its newest template.
 async fn arrived(client: &Client) -> anyhow::Result<()> {
     let deployments =
         Api::<Deployment>::all(client.clone()).list(&ListParams::default().fields("metadata.name=web")).await?;
@@ -126,7 +127,7 @@ async fn arrived(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Changes one template after the other.
+/// Updates the Deployments' templates in turn.
 async fn roll(client: Client, stop: Arc<AtomicBool>, patched: Arc<AtomicUsize>) -> anyhow::Result<()> {
     for n in 0.. {
         if stop.load(Ordering::Relaxed) {

@@ -25,7 +25,7 @@ metadata: {name: fast}
 driverName: example.com
 parameters: {iops: '100'}
 ";
-/// On a node that never was, so that nobody but us ends it.
+/// Bound to a node that does not exist, so that only the test terminates it.
 const USER: &str = "
 apiVersion: v1
 kind: Pod

@@ -1,4 +1,4 @@
-//! Three and five store members: a minority may die.
+//! Stores of three and five members survive the loss of a minority.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn a_dead_leader_is_replaced_within_three_seconds_and_loses_nothing() -> anyhow:
         let leader = leader(&cluster, 3)?;
         cluster.kill(&format!("store-{leader}"))?;
         let told = history.acknowledged();
-        // What was under way may be answered at once; a write that began after the death counts.
+        // In-flight writes may be acknowledged immediately. Only a write that began after the kill counts.
         poll::until("writes resume", Duration::from_secs(3), || {
             if history.acknowledged() < told + 10 { bail!("{} since", history.acknowledged() - told) } else { Ok(()) }
         })?;
@@ -49,7 +49,7 @@ fn without_a_quorum_writes_are_refused_and_pods_run() -> anyhow::Result<()> {
         assert!(containers::runs(&cluster, 1, &containers::id(pod)?)?);
     }
     cluster.start()?;
-    // The refused write may have been applied meanwhile: its outcome was unknown, as a timeout says.
+    // The failed write may have been applied since then, because a timeout leaves the outcome unknown.
     let manifest = manifest.replace("late", "later");
     poll::until("writes again", LONG, || cluster.kubectl_with(&["create", "--raw", path, "-f", "-"], &manifest)?.ok())
         .map(|_| ())
@@ -71,7 +71,7 @@ fn two_of_five_may_die() -> anyhow::Result<()> {
     history.judge().map(|_| ())
 }
 
-/// The number of the member that leads, by its own metrics.
+/// The number of the member whose metrics report it as the leader.
 fn leader(cluster: &Cluster, members: u8) -> anyhow::Result<u8> {
     poll::until("a leader", LONG, || {
         for n in 1..=members {

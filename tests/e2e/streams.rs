@@ -1,5 +1,5 @@
-//! `exec`, `attach` and `port-forward` of clients that speak SPDY: kubectl before 1.31, and since where it is told to. What
-//! they do over WebSocket is in `sessions/03-pods.session`.
+//! `exec`, `attach` and `port-forward` over SPDY, which kubectl uses before 1.31, and later if configured to.
+//! `sessions/03-pods.session` covers them over WebSocket.
 
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -11,10 +11,10 @@ use trireme_testkit::{Cluster, Options, Output, kubectl, poll};
 
 use crate::support::{LONG, WEB, http_get, ready_pods};
 
-/// More than the buffers on the way hold.
+/// More than the intermediate buffers hold.
 const MUCH: usize = 20_000_000;
 
-/// A kubectl that asks for no WebSocket.
+/// A kubectl command with WebSockets disabled.
 fn older(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = cluster.kubectl_command(arguments);
     command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false").env("KUBECTL_PORT_FORWARD_WEBSOCKETS", "false");
@@ -44,11 +44,11 @@ fn read_slowly(mut kubectl: Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A kubectl that runs on; ended with this.
+/// A background kubectl, killed on drop.
 struct Running(Child);
 
 impl Running {
-    /// And the lines that it prints.
+    /// Starts the command, and also returns a channel of its output lines.
     fn start(mut command: Command) -> anyhow::Result<(Self, Receiver<String>)> {
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let stdout = child.stdout.take().context("standard output")?;
@@ -66,7 +66,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -80,12 +80,12 @@ fn clients_that_speak_spdy_are_served() -> anyhow::Result<()> {
     let name = pods[0]["metadata"]["name"].as_str().context("name")?;
     let address = pods[0]["status"]["podIP"].as_str().context("podIP")?;
 
-    // It speaks SPDY indeed: no WebSocket has this header.
+    // This proves that it uses SPDY, since WebSocket requests do not have this header.
     let told = kubectl::run(older(&cluster, &["exec", "-v=7", name, "--", "/echo", "say", "hello"]), "")?;
     ensure!(told.stderr.contains("X-Stream-Protocol-Version"), "{}", told.stderr);
     assert_eq!(told.ok()?, "hello\n");
 
-    // Both ways at once: the end of the input ends the command.
+    // Both directions at once. The command exits at the end of its input.
     let input = "0123456789".repeat(MUCH / 10);
     let mut file = tempfile::tempfile()?;
     file.write_all(input.as_bytes())?;

@@ -1,4 +1,4 @@
-//! What several tests say.
+//! Helpers shared by the tests.
 
 use std::{process::Child, time::Duration};
 
@@ -13,10 +13,10 @@ use trireme_testkit::{Cluster, poll};
 /// The example that the README applies.
 pub(crate) const WEB: &str = include_str!("../../examples/web.yaml");
 
-/// How long a state may take that needs containers.
+/// The timeout for a state that needs running containers.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
-/// Waits until `count` Pods with the label are Ready; gives them back.
+/// Waits until `count` Pods with the label are Ready, and returns them.
 pub(crate) fn ready_pods(cluster: &Cluster, label: &str, count: usize) -> anyhow::Result<Vec<Value>> {
     poll::until(&format!("{count} ready Pods of {label}"), LONG, || {
         let pods = items(cluster, &format!("get pods -l {label} -o json"))?;
@@ -49,7 +49,7 @@ pub(crate) fn condition<'a>(object: &'a Value, kind: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// `GET http://address:port/` from this machine: the body.
+/// Sends `GET http://address:port/` from the host and returns the body.
 pub(crate) fn http_get(address: &str, port: u16, path: &str) -> anyhow::Result<String> {
     use std::io::{Read as _, Write as _};
     let target: std::net::SocketAddr = format!("{address}:{port}").parse()?;
@@ -65,20 +65,20 @@ pub(crate) fn http_get(address: &str, port: u16, path: &str) -> anyhow::Result<S
     Ok(body.to_owned())
 }
 
-/// kube-rs as the administrator.
+/// A kube-rs client with the administrator's credentials.
 pub(crate) async fn client(cluster: &Cluster) -> anyhow::Result<Client> {
-    // A second install is refused and harmless.
+    // Installing it a second time fails harmlessly.
     let _installed_before = rustls::crypto::ring::default_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
     Ok(Client::try_from(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)?)
 }
 
-/// A process that ends with the test.
+/// A process that is killed on drop.
 pub(crate) struct Ending(pub(crate) Child);
 
 impl Drop for Ending {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

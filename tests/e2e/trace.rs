@@ -6,7 +6,7 @@ use trireme_tests::trace::whole;
 
 use crate::support::{LONG, WEB, http_get, ready_pods};
 
-/// The hops whose propagation can be switched off, and what the check says then.
+/// The hops whose propagation can be disabled, and the error that the check then reports.
 const HOPS: [(&str, &str); 6] = [
     ("store", "store is not in the trace"),
     ("bus", "controllers is not in the trace"),
@@ -23,7 +23,7 @@ fn an_apply_is_one_trace() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// With one hop's propagation off, the same check must fail: it does see that hop.
+/// With one hop's propagation disabled the same check must fail, which proves that it covers that hop.
 #[test]
 fn a_hop_that_loses_the_cause_is_noticed() -> anyhow::Result<()> {
     for (hop, words) in HOPS {
@@ -36,7 +36,7 @@ fn a_hop_that_loses_the_cause_is_noticed() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// All spans of an apply: everything that follows from it was done, and what ended in order has told what it did.
+/// All spans of an apply. Its effects are complete, and the services have flushed their spans in a graceful shutdown.
 fn applied(environment: &[(&str, &str)]) -> anyhow::Result<Collector> {
     let collector = Collector::start()?;
     let mut options = Options::new(&format!("--otlp {}", collector.url()));
@@ -47,7 +47,7 @@ fn applied(environment: &[(&str, &str)]) -> anyhow::Result<Collector> {
     Ok(collector)
 }
 
-/// Applies the example, waits for everything that follows from it, and ends the instance.
+/// Applies the example, waits for all its effects, and stops the instance.
 pub(crate) fn follow_up(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.apply(WEB)?;
     ready_pods(cluster, "app=web", 2)?;

@@ -40,7 +40,7 @@ fn nested_volumes_are_mounted_and_outlive_their_config_map() -> anyhow::Result<(
     assert_eq!(files()?, "oneone2");
     assert!(kubectl("exec app -- /echo env")?.lines().any(|line| line == "CORES=2"));
 
-    // A change of the Pod has its volumes refreshed at once.
+    // Updating the Pod makes the kubelet refresh its volumes immediately.
     kubectl(r#"patch configmap conf --patch={"data":{"a":"two"}}"#)?;
     let mut round = 0;
     poll::until("the update", LONG, || {

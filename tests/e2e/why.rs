@@ -13,10 +13,10 @@ use crate::support::{LONG, WEB, ready_pods};
 
 const BROKEN: &str = include_str!("why/broken.yaml");
 
-/// What is asked, and component and reason of the answer.
+/// The arguments, and the expected component and reason.
 type Case<'a> = (&'a str, &'a str, &'a str);
 
-/// Objects that are wrong by themselves, on a cluster that is well.
+/// Misconfigured objects on a healthy cluster.
 const OBJECTS: [Case<'static>; 17] = [
     ("deployment/web", "none", "Healthy"),
     ("node/node-1", "none", "Healthy"),
@@ -37,7 +37,7 @@ const OBJECTS: [Case<'static>; 17] = [
     ("pod/absent", "client", "NotFound"),
 ];
 
-/// Callers whom the API server refuses, and what it would say to files.
+/// Callers that the API server rejects, and dry runs of manifests.
 const REFUSED: [Case<'static>; 7] = [
     ("deployment/web --as ann", "authorization", "Forbidden"),
     ("deployment/web --token not-a-token", "authentication", "Unauthorized"),
@@ -48,23 +48,23 @@ const REFUSED: [Case<'static>; 7] = [
     ("-f FOREIGN/shop.yaml", "none", "Accepted"),
 ];
 
-/// One cluster for all, since bringing one up takes the longest; what is wrong is told at the end.
+/// One cluster for all cases, because starting it takes longest. Failures are reported at the end.
 #[test]
 fn the_component_at_fault_is_named() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--store-members 3"))?;
     let mut judge = Judge { cluster: &cluster, complaints: String::new() };
     cluster.apply(WEB)?;
     ready_pods(&cluster, "app=web", 2)?;
-    // The Deployment hears of its Pods a moment later, and until then the controllers are what it waits for.
+    // The Deployment's status lags behind its Pods, and until it catches up the diagnosis names the controllers.
     cluster.kubectl("rollout status deployment/web --timeout=60s")?.ok()?;
-    // Services remember their last spans only.
+    // Services retain only their most recent spans.
     traced(&cluster)?;
     cluster.apply(BROKEN)?;
     cluster.kubectl("delete configmap held --wait=false")?.ok()?;
     foreign(&cluster)?;
     judge.all(&OBJECTS);
     judge.all(&REFUSED);
-    // Both say every ten seconds that they live: others are looked at until it shows that they do not.
+    // Both renew their Leases every ten seconds. Other cases run until the missed renewals show.
     cluster.kill("proxy-1")?;
     cluster.kill("dns")?;
     tainted(&mut judge)?;
@@ -85,7 +85,7 @@ struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// Asks until every answer is the wanted one: what holds an object up shows when its component has tried.
+    /// Polls until every diagnosis is the expected one. A fault shows only after its component has made an attempt.
     fn all(&mut self, cases: &[Case<'_>]) {
         let mut open = cases.to_vec();
         let answered = poll::until("answers", LONG, || {
@@ -116,7 +116,7 @@ fn why(cluster: &Cluster, asked: &str) -> anyhow::Result<Value> {
     ask(cluster, &format!("why {asked}"))
 }
 
-/// `trireme trace`: who took part in the apply, from the services' own spans.
+/// Checks that `trireme trace` lists the services that took part in the apply, from their own spans.
 fn traced(cluster: &Cluster) -> anyhow::Result<()> {
     let state = cluster.state();
     let trace = ask(cluster, &format!("trace deployment/web --state-dir {}", state.display()))?;
@@ -131,7 +131,8 @@ fn traced(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A question to `trireme` and its answer in JSON; as the administrator, unless it names somebody else.
+/// Runs a `trireme` command and returns its JSON output. It runs as the administrator unless the line names another
+/// user.
 fn ask(cluster: &Cluster, line: &str) -> anyhow::Result<Value> {
     let mut command = Command::new(program()?);
     command.env("KUBECONFIG", cluster.kubeconfig()).args(line.split_whitespace()).args(["-o", "json"]);
@@ -142,8 +143,8 @@ fn ask(cluster: &Cluster, line: &str) -> anyhow::Result<Value> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// Another cluster's keys, kubeconfigs with one half of them each, and manifests: one is wrong, one is of something new, one
-/// makes the namespace that it needs.
+/// Writes another cluster's keys, kubeconfigs that each use half of them, and three manifests: an invalid one, one for
+/// something new, and one that creates the namespace it needs.
 fn foreign(cluster: &Cluster) -> anyhow::Result<()> {
     let folder = cluster.state().join("foreign");
     let server = format!("https://127.0.0.1:{}", cluster.port("apiserver")?);
@@ -185,7 +186,7 @@ fn tainted(judge: &mut Judge<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The network plugin is gone; the agent that would put its configuration right is held.
+/// The network plugin is missing, and the agent that would repair its configuration is paused.
 fn network(judge: &mut Judge<'_>) -> anyhow::Result<()> {
     let folder = judge.cluster.state().join("nodes/1/cni");
     let file = fs::read_dir(&folder)?.next().context("no CNI configuration")??.path();
@@ -198,7 +199,7 @@ fn network(judge: &mut Judge<'_>) -> anyhow::Result<()> {
     judge.cluster.signal("network-1", Signal::SIGCONT)
 }
 
-/// Scheduler and controllers are stopped; proxy and DNS were before.
+/// The scheduler and the controllers are stopped. The proxy and DNS were stopped earlier.
 fn components(judge: &mut Judge<'_>) -> anyhow::Result<()> {
     judge.cluster.kill("scheduler")?;
     judge.cluster.kill("controllers")?;
@@ -214,7 +215,7 @@ fn components(judge: &mut Judge<'_>) -> anyhow::Result<()> {
     judge.cluster.start().map(drop)
 }
 
-/// containerd does not answer; what runs goes on.
+/// containerd is unresponsive, but running containers continue.
 fn runtime(judge: &mut Judge<'_>) -> anyhow::Result<()> {
     judge.cluster.signal("containerd-1", Signal::SIGSTOP)?;
     pod(judge.cluster, "unmade")?;
@@ -231,7 +232,7 @@ fn node(judge: &mut Judge<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Two of three members are gone: nothing can be written, and what is known from before can still be read.
+/// Two of three members are down. Writes fail, but earlier data can still be read.
 fn store(judge: &mut Judge<'_>) -> anyhow::Result<()> {
     judge.cluster.kill("store-2")?;
     judge.all(&[("node/node-1", "node", "NodeStatusUnknown")]);

@@ -1,4 +1,4 @@
-//! Clients that watch the same object, each over a connection of its own: as the nodes' proxies watch a Service.
+//! Clients that watch the same object over separate connections, as the nodes' proxies watch a Service.
 
 use std::{
     sync::{
@@ -18,12 +18,12 @@ use tokio::{sync::Notify, task::JoinSet, time::timeout};
 
 use super::client::{Access, Client};
 
-/// Connections that are made at once.
+/// The number of connections that are opened concurrently.
 const AT_ONCE: usize = 32;
-/// How long an event may take to the last of them.
+/// The timeout for an event to reach the last watcher.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// All of them; they go when it is dropped.
+/// A set of watchers, closed on drop.
 pub(super) struct Audience {
     size: usize,
     heard: Arc<Heard>,
@@ -32,16 +32,16 @@ pub(super) struct Audience {
 
 #[derive(Default)]
 struct Heard {
-    /// By all together: every event is one line.
+    /// The total over all watchers. Each event is one line.
     events: AtomicUsize,
-    /// Told when each may have heard the same.
+    /// Notified when all watchers may have received the same number of events.
     evenly: Notify,
 }
 
 // === impl Audience ===
 
 impl Audience {
-    /// As many watchers of what lies at `path`. An event for each object that is there comes first.
+    /// Opens `size` watches of `path`. Each starts with an event for every existing object.
     pub(super) async fn gather(access: &Access, path: &str, size: usize) -> anyhow::Result<Self> {
         let watch = format!("{path}?watch=1&resourceVersion=0");
         let watching = stream::iter(0..size).map(|_| async {
@@ -58,7 +58,7 @@ impl Audience {
         Ok(Self { size, heard, _listening: listening })
     }
 
-    /// Waits until each has heard of so many events in all.
+    /// Waits until each watcher has received this many events in total.
     pub(super) async fn has_heard(&self, events: usize) -> anyhow::Result<()> {
         let wanted = events * self.size;
         let all = async {
@@ -74,7 +74,7 @@ impl Audience {
 /// Counts events until the watch ends.
 async fn listen(_client: Client, mut events: Incoming, heard: Arc<Heard>, size: usize) {
     while let Some(Ok(frame)) = events.frame().await {
-        // An event is caused when all have the one before, so that its line ends where a frame does.
+        // An event is triggered only after all watchers have the previous one, so its line ends at a frame boundary.
         let is_whole = frame.data_ref().is_some_and(|data| data.ends_with(b"\n"));
         if is_whole && (heard.events.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(size) {
             heard.evenly.notify_one();

@@ -1,4 +1,4 @@
-//! A client of an API server as Kubernetes' own are: one connection of HTTP/2, and a certificate.
+//! An API client like those of Kubernetes' components: one HTTP/2 connection and a client certificate.
 
 use std::{net::Ipv4Addr, sync::Arc};
 
@@ -19,10 +19,10 @@ use tokio::{net::TcpStream, task::JoinHandle};
 use tokio_rustls::TlsConnector;
 use trireme_pki::{AuthorityName, Identity, Pair, Pki};
 
-/// How much a server may send before it is told that it was read: as much as client-go allows.
+/// The HTTP/2 flow control window, the same as client-go's.
 const WINDOW: u32 = 4 << 20;
 
-/// How an API server is reached.
+/// The connection settings of an API server.
 pub(super) struct Access {
     tls: TlsConnector,
     port: u16,
@@ -38,7 +38,7 @@ pub(super) struct Client {
 // === impl Access ===
 
 impl Access {
-    /// As an administrator, at this port of loopback.
+    /// Connects as an administrator to this loopback port.
     pub(super) fn new(pki: &Pki, port: u16) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
         for authority in CertificateDer::pem_file_iter(pki.authority_file(AuthorityName::Cluster))? {
@@ -59,7 +59,7 @@ impl Access {
         let mut settings = http2::Builder::new(TokioExecutor::new());
         settings.initial_stream_window_size(WINDOW).initial_connection_window_size(WINDOW);
         let (sender, connection) = settings.handshake::<_, Full<Bytes>>(TokioIo::new(tls)).await?;
-        // How it ends, whoever waits for an answer hears.
+        // Pending requests report any connection error.
         let connection = tokio::spawn(async move { drop(connection.await) });
         Ok(Client { sender, port: self.port, connection })
     }
@@ -68,7 +68,7 @@ impl Access {
 // === impl Client ===
 
 impl Client {
-    /// Makes a request and answers with what is to come, if it was not refused. Patches are merge patches.
+    /// Sends a request and returns the response body if it succeeded. Patches are merge patches.
     pub(super) async fn open(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Incoming> {
         let form = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder()
@@ -85,7 +85,7 @@ impl Client {
         Ok(body)
     }
 
-    /// Makes a request and reads the answer to its end, without looking at it.
+    /// Sends a request, and reads and discards the whole response.
     pub(super) async fn ask(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<()> {
         let mut answer = self.open(method, path, body).await?;
         while let Some(frame) = answer.frame().await {

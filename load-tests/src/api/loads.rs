@@ -1,4 +1,4 @@
-//! What is asked of the API servers, and the objects that are there to be asked for.
+//! The request loads, and the objects that they work on.
 
 use std::{
     sync::LazyLock,
@@ -12,25 +12,25 @@ use serde_json::{Value, json};
 
 use super::client::Client;
 
-/// How long clients ask in a turn.
+/// The duration of a turn.
 const TURN: Duration = Duration::from_secs(2);
-/// Every request of a turn has a number of its own, and so has every turn.
+/// The range of request numbers of each turn, which keeps them unique across turns.
 const MOST_OF_A_TURN: usize = 1_000_000;
 /// Namespaces and how many Pods each has.
 const STOCK: [(&str, usize); 3] = [("few", 500), ("many", 5000), ("watched", 1)];
-/// Where Pods are made.
+/// The namespace in which Pods are created.
 const NURSERY: &str = "nursery";
 
 /// The Pod that is watched.
 pub(super) const WATCHED: &str = "/api/v1/namespaces/watched/pods/pod-0";
-/// All Pods of its namespace: it alone.
+/// The Pod list of its namespace, which has no other Pods.
 pub(super) const AROUND_WATCHED: &str = "/api/v1/namespaces/watched/pods";
 
-/// Clients that do the same again and again, each waiting for its answer.
+/// Clients that repeat one request, each waiting for its response.
 pub(super) struct Load {
     pub(super) name: &'static str,
     clients: usize,
-    /// The request of this number by this client.
+    /// Builds a client's request with the given number.
     request: fn(usize, usize) -> (Method, String, Bytes),
 }
 
@@ -56,7 +56,7 @@ pub(super) const LOADS: [Load; 5] = [
 ];
 
 impl Load {
-    /// One turn: how many requests were answered, and in how many seconds.
+    /// Runs one turn. Returns the number of completed requests and the elapsed seconds.
     pub(super) async fn run(&self, clients: &[Client], turn: usize) -> anyhow::Result<(f64, f64)> {
         let begun = Instant::now();
         let asking = clients.iter().take(self.clients).enumerate().map(|(client, connection)| async move {
@@ -73,13 +73,13 @@ impl Load {
     }
 }
 
-/// Makes the objects that are asked for.
+/// Creates the objects that the loads work on.
 pub(super) async fn stock(clients: &[Client]) -> anyhow::Result<()> {
     let Some(first) = clients.first() else { return Ok(()) };
     for namespace in STOCK.iter().map(|(name, _)| *name).chain([NURSERY]) {
         let object = json!({"metadata": {"name": namespace}}).to_string();
         first.ask(Method::POST, "/api/v1/namespaces", object.into()).await?;
-        // There is no controller that makes it, and without it there are no Pods.
+        // No controller creates the default ServiceAccount here, and Pods are rejected without it.
         let accounts = format!("/api/v1/namespaces/{namespace}/serviceaccounts");
         let object = json!({"metadata": {"name": "default"}}).to_string();
         first.ask(Method::POST, &accounts, object.into()).await?;
@@ -100,7 +100,7 @@ pub(super) async fn stock(clients: &[Client]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Deletes what a turn has made.
+/// Deletes the objects that a turn created.
 pub(super) async fn clear(client: &Client) -> anyhow::Result<()> {
     client.ask(Method::DELETE, &pods_path(NURSERY), Bytes::new()).await
 }
@@ -118,13 +118,13 @@ fn pod_path(namespace: &str, name: &str) -> String {
     format!("{}/{name}", pods_path(namespace))
 }
 
-/// The Pod of this name. Printed once: what makes the load shares the cores with what is measured.
+/// A Pod with this name. It is serialized only once, because the load generator shares the CPUs with the servers.
 fn pod(name: &str) -> Bytes {
     static PRINTED: LazyLock<String> = LazyLock::new(|| template("$NAME").to_string());
     PRINTED.replacen("$NAME", name, 1).into()
 }
 
-/// A Pod as a Deployment makes them: a program, and a proxy beside it.
+/// A typical Pod of a Deployment: an application and a proxy sidecar.
 fn template(name: &str) -> Value {
     let container = |name: &str, port: u16| {
         let probe = json!({"httpGet": {"path": "/healthz", "port": port}, "periodSeconds": 10, "timeoutSeconds": 2});

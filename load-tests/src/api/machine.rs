@@ -1,4 +1,4 @@
-//! Whether the machine was quiet. Figures of one that others used at the same time say little.
+//! Checks whether the machine was otherwise idle. Benchmarks on a busy machine are unreliable.
 
 use std::time::{Duration, Instant};
 
@@ -7,29 +7,29 @@ use anyhow::Context as _;
 use super::table::median;
 use crate::processor;
 
-/// How long the machine is looked at before anything is started.
+/// How long CPU usage is sampled before anything starts.
 const BEFORE: Duration = Duration::from_secs(5);
-/// What others may take of the cores' time in the median turn.
+/// The share of CPU time that other processes may use in the median turn.
 const LITTLE: f64 = 0.05;
-/// And in any turn.
+/// The share that they may use in any turn.
 const SOME: f64 = 0.2;
 
-/// What of the cores' time others took while something was measured, a part for each turn.
+/// The share of CPU time that other processes used in each turn.
 pub(super) struct Machine {
     load: String,
     before: f64,
     others: Vec<f64>,
 }
 
-/// A moment, from which on others are looked at.
+/// The start of an interval in which other processes' CPU usage is measured.
 pub(super) struct Moment {
     at: Instant,
-    /// Seconds of processor time that others had by then.
+    /// The CPU seconds that other processes had used by then.
     others: f64,
 }
 
 impl Machine {
-    /// Looks at it as it is now, with nothing of ours.
+    /// Samples the machine before any server is started.
     pub(super) async fn look() -> anyhow::Result<Self> {
         let load = std::fs::read_to_string("/proc/loadavg")?;
         let load = load.split(' ').next().unwrap_or_default().to_owned();
@@ -38,13 +38,13 @@ impl Machine {
         Ok(Self { load, before: begun.part_of_others(&[])?, others: Vec::new() })
     }
 
-    /// Notes how it was since that moment. `own` are the processes that were measured, and those that wait for their turn.
+    /// Records the usage since `since`. `own` are the measured processes and those that wait for their turn.
     pub(super) fn note(&mut self, since: &Moment, own: &[i32]) -> anyhow::Result<()> {
         self.others.push(since.part_of_others(own)?);
         Ok(())
     }
 
-    /// Whether others took little.
+    /// Whether other processes stayed within the limits.
     fn was_quiet(&self) -> bool {
         median(&self.others) <= LITTLE && self.most() <= SOME
     }
@@ -53,7 +53,7 @@ impl Machine {
         self.others.iter().copied().fold(0.0, f64::max)
     }
 
-    /// A paragraph that says how it was.
+    /// Describes the machine and its load in a paragraph.
     pub(super) fn told(&self) -> anyhow::Result<String> {
         let cpus = std::fs::read_to_string("/proc/cpuinfo")?;
         let model = cpus.lines().find(|line| line.starts_with("model name")).and_then(|line| line.split(": ").nth(1));
@@ -84,12 +84,12 @@ impl Moment {
 
     fn part_of_others(&self, own: &[i32]) -> anyhow::Result<f64> {
         let all = self.at.elapsed().as_secs_f64() * cores()? as f64;
-        // The kernel counts the whole and the parts in different ways.
+        // The kernel accounts total and per-process time differently.
         Ok(((others(own)? - self.others) / all).max(0.0))
     }
 }
 
-/// Seconds that the cores worked for others than these processes and this one.
+/// The CPU seconds used by all processes except `own` and this one.
 fn others(own: &[i32]) -> anyhow::Result<f64> {
     let this = i32::try_from(std::process::id())?;
     Ok(processor::busy()? - processor::used(own)? - processor::used(&[this])?)

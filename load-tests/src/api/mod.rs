@@ -1,11 +1,11 @@
-//! Our API server beside kube-apiserver, each over its own store, on the same machine in the same run.
+//! Compares Trireme's API server with kube-apiserver, each on its own store, on the same machine in the same run.
 //!
-//! Both pairs are up all the time and take turns; who begins changes from round to round. What a client notices (requests a
-//! second, milliseconds until the last of many watchers has an event) is told beside the processor time that API server and
-//! store took for it: the load is made on the same cores and may be what limits the first, never the second.
+//! Both pairs stay running and take turns, and the order alternates between rounds. Client-side results (requests per
+//! second, milliseconds until the last of many watchers has an event) are reported with the CPU time of the API server
+//! and store. The load generator shares the CPUs and may limit the former, but never the latter.
 //!
-//! All of it happens on loopback, with at most eight requests at a time, 5,501 Pods and what a turn adds, and as many watchers as
-//! `--watchers` says.
+//! All traffic is on loopback, with at most eight concurrent requests, 5,501 Pods plus those that a turn adds, and
+//! `--watchers` watchers.
 
 mod audience;
 mod client;
@@ -32,15 +32,15 @@ use machine::{Machine, Moment};
 use server::{Programs, Server};
 use table::{Table, median};
 
-/// How often both are started, each time over an empty store.
+/// How many times both are started, each time on an empty store.
 const STARTS: usize = 5;
-/// Clients of the loads.
+/// The number of clients per load.
 const CLIENTS: usize = 8;
-/// Events that an audience hears in a turn.
+/// The number of events that each watcher receives per turn.
 const EVENTS: usize = 10;
-/// How long what a turn left behind may go on: it is time of its processors, not of the next turn.
+/// Lets a turn's background work finish, so that its CPU time does not count for the next turn.
 const AFTERMATH: Duration = Duration::from_millis(500);
-/// How long nothing happens before memory is looked at: a runtime that collects garbage gives it back late.
+/// The idle time before memory is measured. A garbage-collected runtime releases memory late.
 const IDLE: Duration = Duration::from_secs(30);
 
 /// How much is measured.
@@ -63,20 +63,20 @@ pub(crate) struct Options {
     kube_apiserver: PathBuf,
 }
 
-/// One of the two, with its clients.
+/// One of the two servers, with its clients.
 struct Side {
     server: Server,
     clients: Vec<Client>,
 }
 
-/// Both, and what was found out about them. The first is ours.
+/// Both servers and their results. The first is Trireme's.
 struct Contest {
     sides: [Side; 2],
     table: Table,
     machine: Machine,
 }
 
-/// Prints how the machine was, and the table.
+/// Prints the machine's load and the results table.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     // Each watcher is a connection.
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE)?;
@@ -90,7 +90,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     for side in &contest.sides {
         loads::stock(&side.clients).await?;
     }
-    // What is slow at first is no part of it.
+    // This round only warms up.
     contest.round(0, false).await?;
     for round in 1..=options.rounds {
         contest.round(round, true).await?;
@@ -107,14 +107,14 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What both sides are started from.
+/// The binaries of both sides.
 fn programs(options: &Options) -> anyhow::Result<[Programs; 2]> {
     let trireme = trireme_testkit::program()?;
     let ours = Programs {
         store: trireme.with_file_name("trireme-store"),
         store_health: "/readyz",
         api: trireme.with_file_name("trireme-apiserver"),
-        // The system chooses one.
+        // The OS picks a free port.
         own: &["--resources-port=0"],
     };
     let theirs = Programs {
@@ -130,7 +130,7 @@ fn resident(pid: i32) -> anyhow::Result<f64> {
     Ok(Memory::of(pid)?.resident)
 }
 
-/// Who has the first turn of a round.
+/// The order of the sides in a round.
 fn order(round: usize) -> [usize; 2] {
     if round.is_multiple_of(2) { [0, 1] } else { [1, 0] }
 }
@@ -152,12 +152,12 @@ impl Contest {
         Ok(Self { sides: [ours, theirs], table, machine })
     }
 
-    /// Processes of both.
+    /// The process IDs of both sides.
     fn pids(&self) -> Vec<i32> {
         self.sides.iter().flat_map(|side| side.server.pids()).collect()
     }
 
-    /// Every load once on each side.
+    /// Runs every load once on each side.
     async fn round(&mut self, round: usize, counts: bool) -> anyhow::Result<()> {
         for load in &LOADS {
             for side in order(round) {
@@ -178,14 +178,14 @@ impl Contest {
         Ok(())
     }
 
-    /// One event after the other to so many watchers of one side.
+    /// Sends events one at a time to this many watchers of one side.
     async fn events(&mut self, side: usize, watchers: usize) -> anyhow::Result<()> {
         let own = self.pids();
         let server = &self.sides[side].server;
-        // Those of the loads have been idle for long, and the server may have closed their connections.
+        // The load clients have been idle for a long time, so the server may have closed their connections.
         let client = server.access.connect().await?;
         let audience = Audience::gather(&server.access, AROUND_WATCHED, watchers).await?;
-        // That the Pod is there.
+        // The initial event for the existing Pod.
         audience.has_heard(1).await?;
         tokio::time::sleep(AFTERMATH).await;
         let (begun, before) = (Moment::now(&own)?, processor::used(&server.pids())?);
@@ -205,12 +205,12 @@ impl Contest {
         let held = Memory::of(server.api.pid())?.resident;
         self.table.note(&format!("memory of the API server with {watchers} watchers, MiB"), side, held);
         drop(audience);
-        // Closing so many connections is no part of the next turn.
+        // Closing this many connections must not count for the next turn.
         tokio::time::sleep(AFTERMATH).await;
         Ok(())
     }
 
-    /// Notes what the API servers hold.
+    /// Records the API servers' memory usage.
     fn memory(&mut self, when: &str, held: impl Fn(i32) -> anyhow::Result<f64>) -> anyhow::Result<()> {
         for (number, side) in self.sides.iter().enumerate() {
             let held = held(side.server.api.pid())?;

@@ -1,4 +1,5 @@
-//! A store and an API server over it: ours, or etcd and kube-apiserver. Both pairs are started with the same flags and keys.
+//! A store and its API server: Trireme's, or etcd and kube-apiserver. Both pairs are started with the same flags and
+//! keys.
 
 use std::{
     fs::{self, File},
@@ -20,29 +21,29 @@ use trireme_testkit::{poll, ports};
 
 use super::client::{Access, Client};
 
-/// How long one look may take whether a server is ready.
+/// The timeout of one readiness check.
 const LOOK: Duration = Duration::from_secs(2);
-/// How much of a log is told of a server that doesn't get ready.
+/// How much of the log is reported if a server does not become ready.
 const LAST_WORDS: usize = 2000;
 
-/// What is started.
+/// The binaries to start.
 pub(super) struct Programs {
     pub(super) store: PathBuf,
-    /// The page that says whether the store serves.
+    /// The store's health endpoint.
     pub(super) store_health: &'static str,
     pub(super) api: PathBuf,
-    /// Flags of this API server alone.
+    /// Flags that only this API server has.
     pub(super) own: &'static [&'static str],
 }
 
-/// Both, running.
+/// A running store and API server.
 pub(super) struct Server {
     pub(super) access: Access,
     pub(super) api: Process,
     pub(super) store: Process,
-    /// From the start of the API server, over a store that serves and is empty, until it says that it is ready.
+    /// The time from starting the API server, on a running and empty store, until it reports ready.
     pub(super) readied: Duration,
-    /// Gone last.
+    /// Dropped last.
     _folder: TempDir,
 }
 
@@ -89,7 +90,7 @@ async fn is_ready(access: &Access) -> anyhow::Result<()> {
     tokio::time::timeout(LOOK, look).await?
 }
 
-/// Whether a page without TLS says that all is well.
+/// Checks a plain HTTP health endpoint.
 async fn serves(port: u16, page: &str) -> anyhow::Result<()> {
     let look = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
@@ -137,7 +138,7 @@ fn api_flags(pki: &Pki, store: u16, port: u16) -> anyhow::Result<Vec<String>> {
         format!("--etcd-keyfile={}", client.key.display()),
         "--bind-address=127.0.0.1".to_owned(),
         format!("--secure-port={port}"),
-        // Of no machine (RFC 5737): nobody comes this way, and loopback can't stand in Endpoints.
+        // A documentation address (RFC 5737). Nothing connects to it, and Endpoints cannot contain a loopback address.
         "--advertise-address=192.0.2.1".to_owned(),
         format!("--tls-cert-file={}", serving.cert.display()),
         format!("--tls-private-key-file={}", serving.key.display()),
@@ -166,11 +167,11 @@ impl Process {
     }
 
     pub(super) fn pid(&self) -> i32 {
-        // Linux has no larger ones.
+        // Linux PIDs always fit.
         i32::try_from(self.child.id()).unwrap_or(i32::MAX)
     }
 
-    /// Looks until `look` finds something; the end of the log tells why it does not.
+    /// Polls until `look` succeeds. The error includes the end of the log.
     async fn found<F>(&self, what: &str, look: impl FnMut() -> F) -> anyhow::Result<()>
     where
         F: Future<Output = Option<()>>,
@@ -184,7 +185,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

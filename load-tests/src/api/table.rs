@@ -1,17 +1,17 @@
-//! Figures of both sides, turn by turn, and their ratios.
+//! The results of both sides per turn, and their ratios.
 
-/// Rows in the order in which they were first noted.
+/// Rows in the order in which they were first recorded.
 #[derive(Default)]
 pub(super) struct Table(Vec<Row>);
 
 struct Row {
     name: String,
-    /// Of ours and of Kubernetes, one for each turn.
+    /// The values of Trireme and of Kubernetes, one per turn.
     figures: [Vec<f64>; 2],
 }
 
 impl Table {
-    /// Notes the figure of one turn; `side` is 0 for ours and 1 for Kubernetes.
+    /// Records the result of one turn. `side` is 0 for Trireme and 1 for Kubernetes.
     pub(super) fn note(&mut self, name: &str, side: usize, figure: f64) {
         let at = self.0.iter().position(|row| row.name == name).unwrap_or_else(|| {
             self.0.push(Row { name: name.to_owned(), figures: Default::default() });
@@ -36,14 +36,14 @@ impl std::fmt::Display for Table {
     }
 }
 
-/// The one in the middle; of an even number the higher one. 0 of none.
+/// The median: the higher middle value for an even count, and 0 for no values.
 pub(super) fn median(figures: &[f64]) -> f64 {
     let mut sorted = figures.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted.get(sorted.len() / 2).copied().unwrap_or_default()
 }
 
-/// With as many digits as say something.
+/// Formats a value with only its meaningful digits.
 fn shown(figure: f64) -> String {
     match figure {
         100.0.. => format!("{figure:.0}"),

@@ -1,4 +1,4 @@
-//! Requests as an administrator's clients make them: objects are made, read, changed and deleted.
+//! An administrator's requests that create, read, update and delete objects.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,9 +7,9 @@ use http::{Method, Request};
 use kube::Client;
 use serde_json::json;
 
-/// Clients at once.
+/// The number of concurrent clients.
 const CLIENTS: usize = 8;
-/// Objects that each of them makes in a turn.
+/// The number of objects that each client creates per turn.
 const OBJECTS: usize = 60;
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -23,7 +23,7 @@ impl Load {
         Self { client, traces: AtomicUsize::new(0) }
     }
 
-    /// One turn, in which `sampled` of a thousand traces are recorded. Answers how many requests that were.
+    /// Runs one turn, recording `sampled` of every thousand traces. Returns the number of requests.
     pub(crate) async fn run(&self, sampled: usize) -> anyhow::Result<usize> {
         let clients = (0..CLIENTS).map(|client| async move {
             let mut requests = 0;
@@ -35,10 +35,10 @@ impl Load {
         Ok(try_join_all(clients).await?.into_iter().sum())
     }
 
-    /// One object, from its creation to its end: one trace.
+    /// Takes one object from creation to deletion, in one trace.
     async fn life(&self, client: usize, sampled: usize) -> anyhow::Result<usize> {
         let trace = self.traces.fetch_add(1, Ordering::Relaxed) + 1;
-        // Spread evenly: of 10 in a thousand it is every hundredth.
+        // Spread evenly: 10 in a thousand means every hundredth.
         let recorded = trace * sampled / 1000 != (trace - 1) * sampled / 1000;
         let parent = format!("00-{trace:032x}-{trace:016x}-{:02x}", u8::from(recorded));
         let name = format!("load-{client}");

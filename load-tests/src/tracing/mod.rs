@@ -1,9 +1,9 @@
-//! What it costs an API server and its store to record traces: requests a second, and processor time a request,
-//! with none, one in a hundred, and all of them recorded.
+//! The overhead of tracing on an API server and its store: requests per second and CPU time per request, with 0%, 1%
+//! and 100% of traces sampled.
 //!
-//! The three take turns in one run against the same processes, so that what else the machine does falls on all. Whether a
-//! trace is recorded the client says, in the flag of its `traceparent`, which the API server takes from an administrator;
-//! from there on everybody does what `--trace-sampling` would have led to.
+//! The three rates take turns in one run against the same processes, so that other load on the machine affects all of
+//! them. The client sets the sampled flag in its `traceparent`, which the API server honors for an administrator. From
+//! there on, every service behaves as it would with `--trace-sampling`.
 
 mod load;
 mod sink;
@@ -14,12 +14,12 @@ use load::Load;
 use sink::Sink;
 use trireme_testkit::{Cluster, Options};
 
-/// How many traces in a thousand are recorded; the first is what the others are compared with.
+/// Sampled traces per thousand. The first is the baseline.
 const SAMPLED: [usize; 3] = [0, 10, 1000];
-/// Every order in which they can take their turns, so that none of them always follows the same one.
+/// Every order of the turns, so that no rate always follows the same other one.
 const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [2, 1, 0], [1, 2, 0], [0, 2, 1], [2, 0, 1], [1, 0, 2]];
-/// How long what a turn left behind may go on: spans are sent in batches, files written, memory given back. That is time
-/// of the turn's processors, not of the next turn.
+/// Lets a turn's background work finish: exporting span batches, writing files and releasing memory. That CPU time
+/// counts for this turn, not the next.
 const AFTERMATH: Duration = Duration::from_millis(1500);
 
 /// One turn.
@@ -34,7 +34,7 @@ pub(crate) async fn measure(rounds: usize) -> anyhow::Result<()> {
     let sink = Sink::start().await?;
     let cluster = Cluster::up(Options::new(&format!("--only store,apiserver --otlp {}", sink.url())))?;
     let load = Load::new(crate::client(&cluster).await?);
-    // What is slow at first is no part of it.
+    // This run only warms up.
     load.run(0).await?;
     let mut turns = SAMPLED.map(|_| Vec::new());
     for round in 0..rounds {
@@ -55,7 +55,7 @@ async fn turn(cluster: &Cluster, load: &Load, sampled: usize) -> anyhow::Result<
     Ok(Turn { requests: requests as f64, seconds, processor: processor(cluster)? - before })
 }
 
-/// Seconds of processor time that the instance's processes have used.
+/// The CPU seconds that the instance's processes have used.
 fn processor(cluster: &Cluster) -> anyhow::Result<f64> {
     let pids: Vec<i32> = cluster.processes()?.iter().map(|name| cluster.pid(name)).collect::<anyhow::Result<_>>()?;
     crate::processor::used(&pids)

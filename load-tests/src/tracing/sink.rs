@@ -1,4 +1,4 @@
-//! A collector that counts spans and forgets them.
+//! A collector that counts spans and discards them.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Sink {
         Ok(Self { address, spans })
     }
 
-    /// What `--otlp` is given.
+    /// The value for `--otlp`.
     pub(crate) fn url(&self) -> String {
         format!("http://{}", self.address)
     }

@@ -1,4 +1,4 @@
-//! Controller workers that are started like the one of `trireme up`, but for where they reach the API server.
+//! Controller workers that are started like that of `trireme up`, except for the API server's address.
 
 use std::{
     process::{Child, Command, Stdio},
@@ -14,21 +14,22 @@ use nix::{
 };
 use trireme_testkit::{Cluster, poll};
 
-/// The claim records of the workers' shards.
+/// The label selector of the workers' shard leases.
 const CLAIMS: &str = "trireme.dev/claims=trireme-controllers,trireme.dev/lease=claim";
-/// How long workers may take to share the shards.
+/// The timeout for the workers to balance the shards.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a claim lasts. Longer than what [`super::delay::Delay::hold`] keeps from the workers, by which they would
-/// doubt theirs.
+/// The shard lease duration. It exceeds the time for which [`super::delay::Delay::hold`] blocks the workers' traffic,
+/// so that they do not doubt their leases.
 const CLAIM: Duration = Duration::from_secs(24);
-/// For how long nothing may have moved. What is not quite even is left so for two claims, and then a shard moves after all.
+/// How long no shard may have moved. A slight imbalance is tolerated for two lease durations, and then a shard still
+/// moves.
 const STEADY: Duration = Duration::from_secs(2 * CLAIM.as_secs() + 6);
 
 /// The command line of an instance's own worker.
 pub(super) struct Pattern(Vec<String>);
 
 impl Pattern {
-    /// Ends the instance's own worker in order, and keeps how it was started.
+    /// Stops the instance's own worker gracefully, and saves its command line.
     pub(super) fn take_over(cluster: &Cluster) -> anyhow::Result<Self> {
         let pid = cluster.pid("controllers")?;
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
@@ -43,7 +44,7 @@ impl Pattern {
         Ok(Self(words))
     }
 
-    /// Starts a worker that syncs one key at a time and reaches the API server's gRPC door at `port`.
+    /// Starts a worker that syncs one key at a time and connects to the API server's gRPC endpoint at `port`.
     fn start(&self, port: u16) -> anyhow::Result<Child> {
         let (program, arguments) = self.0.split_first().context("no command line")?;
         let replaced = ["--resources-endpoint", "--health-bind-address", "--otlp-endpoint"];
@@ -100,7 +101,7 @@ impl Drop for Crew {
     }
 }
 
-/// Who holds each of the shards.
+/// The holder of each shard.
 pub(super) async fn holders(client: &Client) -> anyhow::Result<Vec<String>> {
     let leases: Api<Lease> = Api::namespaced(client.clone(), "kube-system");
     let claims = leases.list(&ListParams::default().labels(CLAIMS)).await?;
@@ -108,7 +109,7 @@ pub(super) async fn holders(client: &Client) -> anyhow::Result<Vec<String>> {
     Ok(claims.items.into_iter().map(holder).collect())
 }
 
-/// Whether so many workers hold claims, none of them less than three quarters of its part.
+/// Whether this many workers hold shard leases, each at least three quarters of an even share.
 fn is_shared<'a>(holders: impl Iterator<Item = &'a str>, workers: usize) -> bool {
     let mut held = std::collections::BTreeMap::<&str, usize>::new();
     holders.filter(|holder| !holder.is_empty()).for_each(|holder| *held.entry(holder).or_default() += 1);

@@ -1,5 +1,5 @@
-//! A TCP relay on loopback that makes every call take longer, as a network between machines does. Bytes are held back for
-//! half the time in each direction, and as many as come: it costs no throughput of a connection.
+//! A loopback TCP relay that simulates network latency. It delays all bytes by half the round trip in each direction,
+//! without limiting a connection's throughput.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -14,19 +14,19 @@ use tokio::{
     time::Instant,
 };
 
-/// Pieces that may be on their way in one direction.
+/// The maximum number of chunks in flight per direction.
 const UNDER_WAY: usize = 4096;
 
-/// A relay; it ends when dropped.
+/// A relay that stops when dropped.
 pub(super) struct Delay {
-    /// Where it listens.
+    /// The port that it listens on.
     pub(super) port: u16,
     open: watch::Sender<bool>,
     _running: oneshot::Sender<()>,
 }
 
 impl Delay {
-    /// Relays to `port` of loopback; a question and its answer take `round_trip` longer.
+    /// Relays to the loopback `port`, adding `round_trip` to each request and its response.
     pub(super) fn start(port: u16, round_trip: Duration) -> anyhow::Result<Self> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
@@ -54,13 +54,13 @@ impl Delay {
         self.open.send_replace(false);
     }
 
-    /// Lets all go that was held back.
+    /// Releases the held traffic.
     pub(super) fn release(&self) {
         self.open.send_replace(true);
     }
 }
 
-/// A network's delay does not grow when the cores are busy: this thread goes before all others, where it may.
+/// Raises this thread's priority if permitted, since network latency does not grow with CPU load.
 fn hasten() {
     let thread = nix::unistd::gettid().to_string();
     let changed = Command::new("renice").args(["-n", "-20", "-p", &thread]).stdout(Stdio::null()).status();
@@ -91,7 +91,7 @@ async fn relay(client: TcpStream, to: SocketAddr, delay: Duration, open: watch::
     tokio::join!(asked, hold_back(from_server, to_client, delay, open));
 }
 
-/// Hands on what comes, each piece `delay` after it came; ends as the sender does.
+/// Forwards each chunk `delay` after it arrived, until the sender closes.
 async fn hold_back(
     mut from: impl AsyncRead + Unpin + Send + 'static,
     mut to: impl AsyncWrite + Unpin,

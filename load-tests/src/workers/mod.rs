@@ -1,8 +1,8 @@
-//! How the throughput and the memory of controller workers go with their number.
+//! How throughput and memory scale with the number of controller workers.
 //!
-//! Waiting is the limit, not the cores: there are no nodes and no scheduler that looks for some, every call to the API
-//! server takes longer by `--delay`, and each controller of a worker syncs one key at a time. What is measured is the time
-//! from when the workers hear of the Deployments until the last of their Pods exists.
+//! The limit is latency rather than CPU: there are no nodes and no scheduler, `--delay` is added to every API call, and
+//! each controller of a worker syncs one key at a time. The measured time runs from when the workers receive the
+//! Deployments until the last of their Pods exists.
 
 mod crew;
 mod delay;
@@ -30,17 +30,17 @@ use crate::memory::Memory;
 use crew::{Crew, Pattern};
 use delay::Delay;
 
-/// Few traces are recorded, as where there is much to do: what recording costs `figures tracing` says.
+/// Few traces are sampled, as in a busy cluster. `figures tracing` measures the overhead of tracing.
 const SAMPLING: &str = "--set apiserver.trace-sampling=0.01 --set controllers.trace-sampling=0.01";
-/// Requests of the load itself that are under way at once.
+/// The load generator's number of concurrent requests.
 const WRITERS: usize = 32;
-/// The longest that one step may take.
+/// The timeout of one step.
 const TIMEOUT: Duration = Duration::from_secs(900);
-/// A worker gives up a connection on which nothing comes for longer.
+/// A worker closes a connection that is silent for longer than this.
 const LONGEST_HOLD: Duration = Duration::from_secs(5);
-/// How often it is asked how far the work is.
+/// The interval at which progress is polled.
 const LOOK: Duration = Duration::from_millis(250);
-/// How long nothing happens before memory is looked at.
+/// The idle time before memory is measured.
 const IDLE: Duration = Duration::from_secs(15);
 
 /// What is measured.
@@ -60,7 +60,8 @@ pub(crate) struct Options {
     pods: usize,
 }
 
-/// Prints throughput for each number of workers, that of one namespace alone, and memory for one and four workers.
+/// Prints the throughput for each number of workers and for a single namespace, and the memory of one and of four
+/// workers.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     println!("| workers | Deployments a second | against one worker |\n|---|---|---|");
     let mut one = None;
@@ -82,14 +83,14 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An instance without nodes, with as many namespaces, and its own worker gone.
+/// Starts an instance without nodes and with this many namespaces, and stops its own worker.
 async fn stage(namespaces: usize) -> anyhow::Result<(Cluster, Client, Pattern)> {
     let options = format!("--nodes 0 --only store,nats,apiserver,controllers {SAMPLING}");
     let cluster = Cluster::up(trireme_testkit::Options::new(&options))?;
     let client = crate::client(&cluster).await?;
     let kind = ApiResource::erase::<Namespace>(&());
     create(&client, &kind, (0..namespaces).map(|n| DynamicObject::new(&namespace(n), &kind))).await?;
-    // Pods are refused before their namespace has its account.
+    // Pods are rejected until their namespace has its default ServiceAccount.
     poll::found("an account in every namespace", TIMEOUT, || async {
         tokio::time::sleep(LOOK).await;
         let accounts = Api::<ServiceAccount>::all(client.clone()).list_metadata(&ListParams::default()).await.ok()?;
@@ -101,13 +102,13 @@ async fn stage(namespaces: usize) -> anyhow::Result<(Cluster, Client, Pattern)> 
     Ok((cluster, client, pattern))
 }
 
-/// Deployments a second, from when the workers hear of them to the last one's Pod.
+/// Deployments per second, from when the workers receive them until the last Pod exists.
 async fn throughput(options: &Options, workers: usize, namespaces: usize) -> anyhow::Result<f64> {
     let (cluster, client, pattern) = stage(namespaces).await?;
     let delay = Delay::start(cluster.port("resources")?, Duration::from_millis(options.delay))?;
     let crew = Crew::start(&pattern, &client, delay.port, workers).await?;
     let kind = ApiResource::erase::<Deployment>(&());
-    // The workers hear of all of them at once, so that making them is no part of what is measured.
+    // The workers receive all Deployments at once, so that creating them is not measured.
     delay.hold();
     let held = Instant::now();
     let deployments = (0..options.deployments).map(|n| deployment(n, &namespace(n % namespaces), &kind));
@@ -130,7 +131,7 @@ async fn throughput(options: &Options, workers: usize, namespaces: usize) -> any
     Ok(rate)
 }
 
-/// MiB that each worker holds above what it held before there were Pods, the fullest first.
+/// The MiB that each worker uses beyond its usage without Pods, largest first.
 async fn memory(options: &Options, workers: usize) -> anyhow::Result<Vec<f64>> {
     let (cluster, client, pattern) = stage(options.deployments).await?;
     let crew = Crew::start(&pattern, &client, cluster.port("resources")?, workers).await?;
@@ -171,7 +172,7 @@ fn containers() -> Value {
     json!({"containers": [{"name": "pause", "image": "trireme.local/pause:1"}]})
 }
 
-/// Creates objects, some at a time.
+/// Creates objects with bounded concurrency.
 async fn create(
     client: &Client,
     kind: &ApiResource,
@@ -192,13 +193,13 @@ async fn create(
     Ok(())
 }
 
-/// Waits until there are so many objects of a kind.
+/// Waits until this many objects of a kind exist.
 async fn exist<K>(client: &Client, wanted: usize) -> anyhow::Result<()>
 where
     K: Resource<DynamicType = ()> + DeserializeOwned + Clone + Debug,
 {
     let looked = || async {
-        // The asking must not be what keeps the cores busy.
+        // Polling must not dominate the CPU usage.
         tokio::time::sleep(LOOK).await;
         (count::<K>(client).await.ok()? >= wanted).then_some(())
     };

@@ -1,6 +1,6 @@
-//! client-go and controller-runtime, one program for both: `tests/clients/go`.
+//! client-go and controller-runtime, both in the binary `tests/clients/go`.
 //!
-//! Go compiles for some minutes when it does so first.
+//! The first Go build takes several minutes.
 
 use std::{
     path::PathBuf,
@@ -14,7 +14,7 @@ use trireme_testkit::{Cluster, Options, kubectl};
 use super::{folder, greetings};
 use crate::support::Ending;
 
-/// As the components of Kubernetes use it: nothing but protobuf both ways, an informer, an elected leader.
+/// Uses client-go as Kubernetes components do: only protobuf in both directions, an informer and leader election.
 #[test]
 fn client_go_works_in_protobuf_alone() -> anyhow::Result<()> {
     let (_folder, program) = build()?;
@@ -42,7 +42,7 @@ fn a_controller_made_with_controller_runtime_does_its_work() -> anyhow::Result<(
     .map_err(|error| error.context(cluster.log("operator")))
 }
 
-/// Builds the program; it is there as long as the folder.
+/// Builds the binary into a temporary directory.
 fn build() -> anyhow::Result<(TempDir, PathBuf)> {
     let made = tempfile::tempdir()?;
     let program = made.path().join("clients");

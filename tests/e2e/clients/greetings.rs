@@ -1,8 +1,9 @@
-//! The work of the controllers in these tests, as a user of theirs sees it through kubectl.
+//! Checks the behavior of these tests' controllers through kubectl.
 //!
-//! A Greeting has a text. Its controller keeps a ConfigMap of the same name with it, which the Greeting owns; writes it on the
-//! ConfigMap `board` too, which all Greetings share and none owns; and tells in the status which generation it has seen. As
-//! nobody else would wipe the board, a finalizer holds a Greeting until its controller did.
+//! A Greeting has a text. Its controller maintains a ConfigMap with the same name and text, which the Greeting owns. It
+//! also writes the text to the ConfigMap `board`, which all Greetings share and none owns, and reports the observed
+//! generation in the status. Nothing else would clean up the board, so a finalizer holds a Greeting until its
+//! controller has done so.
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -10,10 +11,10 @@ use trireme_testkit::{Cluster, poll};
 
 use crate::support::LONG;
 
-/// The kind, for controllers that don't bring it.
+/// The CRD, for controllers that do not install it.
 pub(super) const DEFINITION: &str = include_str!("../../clients/chart/crds/greetings.yaml");
 
-/// Has a Greeting made, changed and deleted. `start` runs the controller until what it gives back is dropped.
+/// Creates, updates and deletes a Greeting. `start` runs the controller until its return value is dropped.
 pub(super) fn are_served<Controller>(
     cluster: &Cluster,
     start: impl Fn() -> anyhow::Result<Controller>,
@@ -47,7 +48,7 @@ fn apply(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
     cluster.apply(&greeting).map(drop)
 }
 
-/// Waits until the controller has done all that a text asks for; gives back the card.
+/// Waits until the controller has fully reconciled this text. Returns the Greeting's ConfigMap.
 fn is_said(cluster: &Cluster, text: &str) -> anyhow::Result<Value> {
     poll::until(text, LONG, || {
         let card = cluster.kubectl("get configmap hello -o json")?.json()?;
@@ -61,7 +62,7 @@ fn is_said(cluster: &Cluster, text: &str) -> anyhow::Result<Value> {
     })
 }
 
-/// What the board says for it; null if nothing.
+/// The Greeting's entry on the board, or null.
 fn on_board(cluster: &Cluster) -> anyhow::Result<Value> {
     let board = cluster.kubectl("get configmap board -o json")?.json()?;
     Ok(board["data"]["hello"].clone())

@@ -1,4 +1,4 @@
-//! Helm 4 with a chart that brings a kind of its own, an object of that kind, and hooks.
+//! Helm 4 with a chart that has a CRD, a custom resource and hooks.
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ use crate::support::LONG;
 #[test]
 fn a_chart_is_installed_upgraded_rolled_back_and_uninstalled() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
-    // No Pod, and the first hook is one, is let into a namespace that has no account for it yet.
+    // Pods are rejected until the namespace has its default ServiceAccount, and the first hook is a Pod.
     cluster.kubectl("create namespace shop")?.ok()?;
     cluster.kubectl("wait --namespace shop --for=create serviceaccount/default --timeout=60s")?.ok()?;
 
@@ -43,11 +43,11 @@ fn a_chart_is_installed_upgraded_rolled_back_and_uninstalled() -> anyhow::Result
     let left =
         cluster.kubectl("get --namespace shop deployments,services,configmaps,secrets,greetings --output name")?;
     assert_eq!(left.ok()?, "configmap/kube-root-ca.crt\n");
-    // Helm never deletes a kind: objects of others would go with it.
+    // Helm never deletes a CRD, since that would delete other users' objects.
     cluster.kubectl("get customresourcedefinition greetings.clients.trireme.test")?.ok().map(drop)
 }
 
-/// `helm ARGUMENTS` in the namespace of the test, beside its chart.
+/// Runs `helm ARGUMENTS` in the test's namespace, next to its chart.
 fn helm(cluster: &Cluster, arguments: &str) -> anyhow::Result<Output> {
     let mut command = Command::new(installed("bin/helm"));
     command.args(arguments.split_whitespace()).current_dir(folder());
@@ -59,7 +59,7 @@ fn helm(cluster: &Cluster, arguments: &str) -> anyhow::Result<Output> {
 fn serves(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
     let greeting = cluster.kubectl("get greeting web --namespace shop --output jsonpath={.spec.text}")?.ok()?;
     ensure!(greeting == text, "the greeting is {greeting:?}");
-    // A Pod of the old text may still be ending.
+    // A Pod with the old text may still be terminating.
     poll::until(text, LONG, || {
         let served = cluster.kubectl("exec deployment/web --namespace shop -- /echo cat /served/text")?.ok()?;
         ensure!(served == text, "served is {served:?}");

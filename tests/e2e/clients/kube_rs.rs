@@ -1,4 +1,4 @@
-//! A controller made with kube-rs, as its documentation teaches it: a derived kind, a finalizer, server-side apply.
+//! A kube-rs controller that follows its documentation: a derived CRD, a finalizer and server-side apply.
 #![allow(clippy::print_stderr, reason = "what a controller complains of explains a failed test")]
 
 use std::{collections::BTreeMap, future::ready, sync::Arc, time::Duration};
@@ -26,7 +26,7 @@ use trireme_testkit::{Cluster, Options};
 use super::greetings;
 use crate::support::{LONG, client};
 
-/// What is on the board has no owner that could be collected with it.
+/// Entries on the board have no owner, so garbage collection cannot remove them.
 const FINALIZER: &str = "clients.trireme.test/board";
 
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
@@ -48,7 +48,7 @@ fn a_controller_made_with_kube_rs_does_its_work() -> anyhow::Result<()> {
     greetings::are_served(&cluster, || start(&cluster))
 }
 
-/// Defines the kind and runs its controller, which ends with the runtime.
+/// Installs the CRD and runs its controller until the runtime is dropped.
 fn start(cluster: &Cluster) -> anyhow::Result<Runtime> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let client = runtime.block_on(client(cluster))?;
@@ -67,7 +67,7 @@ async fn define(client: Client) -> anyhow::Result<()> {
 }
 
 async fn control(client: Client) {
-    // One is followed by a list and a watch, the other by a watch that begins with what is there.
+    // One kind uses list and watch, the other a streaming list.
     Controller::new(Api::<Greeting>::all(client.clone()), watcher::Config::default())
         .owns(Api::<ConfigMap>::all(client.clone()), watcher::Config::default().streaming_lists())
         .run(reconcile, |_, _, _| Action::requeue(Duration::from_secs(1)), Arc::new(client))
@@ -109,7 +109,7 @@ async fn say(greeting: &Greeting, greetings: &Api<Greeting>, maps: &Api<ConfigMa
     Ok(Action::await_change())
 }
 
-/// Applies what a Greeting has on the board: as a manager of its own, so that what it no longer names goes.
+/// Applies a Greeting's board entry under its own field manager, so that fields it omits are removed.
 async fn board(
     greeting: &Greeting,
     maps: &Api<ConfigMap>,

@@ -1,5 +1,5 @@
-//! Clients that nobody changed for us, each doing what its users do with it. What they are given is in `tests/clients`, and
-//! `cargo xtask setup` installs them.
+//! Unmodified third-party clients, each used as its users would. Their inputs are in `tests/clients`, and `cargo xtask
+//! setup` installs them.
 
 mod go;
 mod greetings;
@@ -9,7 +9,7 @@ mod python;
 
 use std::path::{Path, PathBuf};
 
-/// Charts, manifests and programs of these tests.
+/// The directory with these tests' charts, manifests and sources.
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
 }

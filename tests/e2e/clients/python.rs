@@ -1,4 +1,4 @@
-//! The Python client; what it does is in `tests/clients/python/main.py`.
+//! The Python client. The test itself is `tests/clients/python/main.py`.
 
 use std::process::Command;
 
@@ -13,7 +13,7 @@ fn the_python_client_works_typed_in_containers_and_with_unknown_kinds() -> anyho
     let mut python = Command::new(installed("venv/bin/python"));
     python.arg(folder().join("python/main.py")).arg(cluster.kubeconfig());
     python.arg(folder().join("chart/crds/greetings.yaml"));
-    // It keeps what it discovered there, by the server's address.
+    // The client caches discovery there, keyed by the server's address.
     python.env("TMPDIR", temporary.path());
     kubectl::run(python, "")?.ok().map(drop)
 }

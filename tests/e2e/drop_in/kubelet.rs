@@ -1,5 +1,5 @@
-//! A stock kubelet. It sets some of the machine's kernel parameters (`vm.overcommit_memory`, `kernel.panic`), as it does
-//! everywhere, and keeps sockets of device plugins in /var/lib/kubelet, for which there is no flag.
+//! A stock kubelet. As always, it sets some of the host's kernel parameters (`vm.overcommit_memory`, `kernel.panic`),
+//! and keeps device plugin sockets in /var/lib/kubelet, which no flag changes.
 
 use std::{
     fs,
@@ -15,7 +15,7 @@ use super::{instead_of, last_words, runs_a_deployment};
 use crate::containers;
 
 const PROGRAM: &str = "kubelet";
-/// Where the hierarchies of cgroup v1 are.
+/// The mount point of the cgroup v1 hierarchies.
 const CGROUPS: &str = "/sys/fs/cgroup";
 
 #[test]
@@ -25,7 +25,7 @@ fn a_deployment_runs_with_a_stock_kubelet() -> anyhow::Result<()> {
     runs_a_deployment(&cluster).with_context(|| last_words(&cluster, PROGRAM))
 }
 
-/// On the first node, in its network, with the names, keys and folders that ours would have.
+/// Runs on the first node and in its network, with the names, keys and directories that Trireme's kubelet would use.
 fn command(cluster: &Cluster, program: &Path) -> anyhow::Result<Command> {
     let state = cluster.state();
     let (pki, folder) = (state.join("pki"), state.join("nodes/1"));
@@ -51,7 +51,8 @@ fn command(cluster: &Cluster, program: &Path) -> anyhow::Result<Command> {
     Ok(kubelet)
 }
 
-/// The first node's address: this machine's on the instance's bridge if it shares its network, else the next one.
+/// The first node's address: the host's address on the instance's bridge if the node shares the host's network,
+/// otherwise the next one.
 fn address(instance: &Value) -> String {
     let network = &instance["network"];
     let last = if instance["nodes"]["1"] == true { 1 } else { 2 };
@@ -77,18 +78,18 @@ fn configuration_of(folder: &Path, pki: &Path, cgroup: &str, socket: &str, port:
         "volumePluginDir": folder.join("volume-plugins"),
         "clusterDNS": ["10.96.0.10"],
         "clusterDomain": "cluster.local",
-        // The proxy is ours and has no use for rules of iptables.
+        // Trireme's proxy does not need these iptables chains.
         "makeIPTablesUtilChains": false,
-        // As much as this kind of machine allows.
+        // The maximum that this kind of machine allows.
         "maxOpenFiles": 20_000,
         "oomScoreAdj": 0,
-        // A developer's disk is often nearly full: nobody is evicted for it, and no image goes.
+        // A developer's disk is often nearly full, so disable disk eviction and image garbage collection.
         "evictionHard": {"memory.available": "100Mi", "nodefs.available": "0%", "nodefs.inodesFree": "0%"},
         "imageGCHighThresholdPercent": 100,
     })
 }
 
-/// Makes the cgroup that those of Pods go below, which a kubelet wants to find. `trireme down` removes it.
+/// Creates the parent cgroup of Pods, which the kubelet expects to exist. `trireme down` removes it.
 fn make_cgroup(name: &str) -> anyhow::Result<()> {
     for hierarchy in fs::read_dir(CGROUPS)? {
         let hierarchy = hierarchy?.path();

@@ -1,5 +1,5 @@
-//! Kubernetes' own components in place of ours, of which none runs beside them. `cargo xtask drop-in` builds them and runs
-//! these tests; the gate leaves them out.
+//! Upstream's components, each replacing its Trireme counterpart. `cargo xtask drop-in` builds them and runs these
+//! tests, which CI skips.
 
 mod controller_manager;
 mod kubelet;
@@ -19,16 +19,17 @@ use crate::{
     support::{Ending, LONG, WEB, http_get, items, ready_pods},
 };
 
-/// What there is before the component: the others wait for its work, a Node or its range of addresses.
+/// The parts that start before the component. The others depend on its work, such as a Node or its Pod CIDR.
 const FIRST: &str = "store,nats,apiserver,containerd";
-/// Every part of ours.
+/// All of Trireme's parts.
 const PARTS: [&str; 10] =
     ["store", "nats", "apiserver", "controllers", "scheduler", "containerd", "kubelet", "proxy", "network", "dns"];
 
-/// Starts an instance that has a program of Kubernetes in place of `part` of ours. `command` says how it is started; a
-/// variable of its name, as `KUBE_SCHEDULER`, where it is.
+/// Starts an instance with an upstream binary in place of Trireme's `part`. `command` builds its command line, and an
+/// environment variable named after it, such as `KUBE_SCHEDULER`, has its path.
 ///
-/// It ends when the second thing is dropped: before the instance does, or a kubelet would start again what `trireme down` ends.
+/// The process stops when the second return value is dropped. That must precede the instance's shutdown, or a kubelet
+/// would restart what `trireme down` stops.
 fn instead_of(
     part: &str,
     program: &str,
@@ -52,7 +53,7 @@ fn instead_of(
     Ok((cluster, component))
 }
 
-/// Has `trireme pki` make the kubeconfigs of components that were not started.
+/// Runs `trireme pki` to create the kubeconfigs of components that were not started.
 fn identities(cluster: &Cluster) -> anyhow::Result<()> {
     let mut pki = Command::new(trireme_testkit::program()?);
     pki.arg("pki").arg("--dir").arg(cluster.state().join("pki"));
@@ -60,7 +61,7 @@ fn identities(cluster: &Cluster) -> anyhow::Result<()> {
     kubectl::run(pki, "")?.ok().map(drop)
 }
 
-/// The end of a component's log, to be told with an error.
+/// The end of a component's log, for error messages.
 fn last_words(cluster: &Cluster, program: &str) -> String {
     const LINES: usize = 80;
     let log = cluster.log(program);
@@ -68,7 +69,7 @@ fn last_words(cluster: &Cluster, program: &str) -> String {
     format!("{program}:\n{}", lines[lines.len().saturating_sub(LINES)..].join("\n"))
 }
 
-/// A Deployment as its user sees it: its Pods run and answer behind their Service, are more and fewer, and go with it.
+/// Checks that a Deployment's Pods run, serve behind their Service, scale up and down, and are deleted with it.
 fn runs_a_deployment(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.apply(WEB)?;
     for pod in ready_pods(cluster, "app=web", 2)? {

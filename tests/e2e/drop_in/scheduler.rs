@@ -11,7 +11,7 @@ use crate::trace::follow_up;
 
 const PROGRAM: &str = "kube-scheduler";
 
-/// What an apply makes the others tell, at least.
+/// The minimum spans that the other services emit for an apply.
 const SPANS: [(&str, &str, usize); 6] = [
     ("apiserver", "POST /api/v1/namespaces/{namespace}/pods/{name}/binding", 2),
     ("controllers", "reconcile", 3),
@@ -21,7 +21,7 @@ const SPANS: [(&str, &str, usize); 6] = [
     ("apiserver", "PATCH /api/v1/namespaces/{namespace}/pods/{name}/status", 2),
 ];
 
-/// It knows nothing of traces: what it does joins the apply by inferred causes.
+/// It does not propagate traces, so its work joins the apply's trace through inferred causes.
 #[test]
 #[ignore = "KUBE_SCHEDULER names a stock kube-scheduler, which is built for minutes"]
 fn an_apply_is_one_trace_with_a_stock_scheduler() -> anyhow::Result<()> {

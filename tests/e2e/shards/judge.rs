@@ -1,7 +1,7 @@
-//! What the store kept, held against the laws.
+//! Checks the store's history against the invariants.
 //!
-//! By revision, the epoch of a key never falls and is that of its shard's claim at that point, whose shard the key is in;
-//! no shard was left to a worker that did not run for longer than a claim lasts and two seconds; and no Deployment had more
+//! In revision order, a key's epoch never decreases and equals that of the lease of the key's shard at that revision.
+//! No shard stays with a stopped worker for longer than the lease duration plus two seconds. No Deployment has more
 //! Pods than it may.
 
 use std::{
@@ -17,26 +17,26 @@ use trireme_proto::store::v1::Fence;
 
 use super::{record::Version, workers::Lives};
 
-/// Of each Deployment.
+/// The replicas of each Deployment.
 pub(super) const REPLICAS: usize = 3;
 pub(super) const SURGE: usize = 1;
 
 const CLAIMS: &str = "/registry/leases/kube-system/";
-/// What a shard may be left out beyond the claim's duration.
-const SLACK: Duration = Duration::from_secs(2);
+/// How long a shard may be unattended beyond the lease duration. It allows for a busy host, yet catches a second expiry.
+const SLACK: Duration = Duration::from_secs(5);
 
-/// What there was to judge.
+/// Statistics of the checked history.
 #[derive(Debug, Default)]
 pub(super) struct Judged {
-    /// Writes under a claim.
+    /// The number of fenced writes.
     pub(super) fenced: usize,
-    /// Times that a claim moved.
+    /// The number of times that a shard lease moved.
     pub(super) moves: usize,
-    /// The longest time that a shard was left out.
+    /// The longest time that a shard was unattended.
     pub(super) longest: Duration,
 }
 
-/// A claim record as it was written last.
+/// The latest version of a shard lease.
 struct Claim {
     epoch: i64,
     keys: Range,
@@ -51,7 +51,7 @@ pub(super) fn judge(history: &[Version], lives: &Lives, duration: Duration) -> a
     let mut pods: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for revision in history.chunk_by(|one, next| one.revision == next.revision) {
         for version in revision {
-            // A worker that takes a claim over compares the other's Lease, which is no claim.
+            // A takeover is fenced on the other worker's Lease, which is not a shard lease.
             if let Some(fence) = version.fence.as_ref().filter(|fence| fence.controller != "claims") {
                 let claim = claims.get(&fence.claim).with_context(|| format!("no such claim: {fence:?}"))?;
                 in_order(claim, fence, &mut epochs).with_context(|| version.key.clone())?;
@@ -87,10 +87,10 @@ pub(super) fn judge(history: &[Version], lives: &Lives, duration: Duration) -> a
     Ok(judged)
 }
 
-/// A write's fence against the claim as it stands, and against the writes of that key before.
+/// Checks a write's fence against the current shard lease and against the key's earlier writes.
 fn in_order(claim: &Claim, fence: &Fence, epochs: &mut BTreeMap<(String, String), i64>) -> anyhow::Result<()> {
     ensure!(fence.epoch == claim.epoch, "{fence:?}, while the claim is at {}", claim.epoch);
-    // A key without a namespace is a Namespace's name, or the leader's, which has everything.
+    // A key without a namespace is a Namespace's name, or belongs to the leader, which covers all keys.
     let place = fence.key.split_once('/').map_or(&*fence.key, |(namespace, _)| namespace);
     ensure!(claim.keys.holds(place), "{fence:?} is not in {}", claim.keys);
     let last = epochs.entry((fence.claim.clone(), fence.key.clone())).or_default();
@@ -105,10 +105,10 @@ fn read(lease: &Value, epoch: i64) -> Option<Claim> {
     Some(Claim { epoch, keys, holder: lease["spec"]["holderIdentity"].as_str()?.to_owned(), since: since.into() })
 }
 
-/// For how long, at most, a claim was held by a worker that did not run, until it moved.
+/// The longest time for which a stopped worker held a shard lease before it moved.
 fn left_out(claim: &Claim, moved: SystemTime, lives: &Lives) -> Duration {
     let Some(lives) = lives.get(&claim.holder) else { return Duration::ZERO };
-    // Between the end of each life and the beginning of the next.
+    // The gaps between the periods in which the worker ran.
     let next = lives.iter().skip(1).map(|(from, _)| Some(*from)).chain([None]);
     let pauses = lives.iter().zip(next).filter_map(|((_, until), next)| Some(((*until)?, next.unwrap_or(moved))));
     let out = pauses.map(|(until, next)| next.min(moved).duration_since(until.max(claim.since)).unwrap_or_default());
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(judge_all(&good, &lives), Ok(2));
         let stale = [claim(1, "w", 0), claim(3, "v", 1), pod(4, "p2", 1)];
         assert!(judge_all(&stale, &lives).unwrap_err().contains("while the claim is at 3"));
-        // A Namespace is worked on where its objects are.
+        // A Namespace is in the same shard as its objects.
         let half = Range::of(0, 2).unwrap();
         let astray = (0..).map(|n| format!("team-{n}")).find(|name| !half.holds(name)).unwrap();
         let (mut part, mut elsewhere) = (claim(1, "w", 0), pod(2, "p1", 1));

@@ -1,4 +1,4 @@
-//! All that the store kept, as its own watch tells it to the operator.
+//! The store's full history, read through its own watch API as the operator.
 
 use std::time::Duration;
 
@@ -21,13 +21,13 @@ pub(super) struct Version {
     pub(super) revision: i64,
     /// `/registry/pods/default/web`.
     pub(super) key: String,
-    /// None: it was deleted.
+    /// `None` for a deletion.
     pub(super) object: Option<Value>,
-    /// The claim it was written under.
+    /// The fence that it was written with.
     pub(super) fence: Option<Fence>,
 }
 
-/// What is being kept.
+/// A recording in progress.
 pub(super) struct Record {
     channel: Channel,
     versions: tokio::task::JoinHandle<anyhow::Result<Vec<Version>>>,
@@ -35,7 +35,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Follows the store from now on.
+    /// Starts watching the store at the current revision.
     pub(super) async fn start(cluster: &Cluster) -> anyhow::Result<Self> {
         let pki = |file: &str| std::fs::read(cluster.state().join("pki").join(file)).with_context(|| file.to_owned());
         let tls = ClientTlsConfig::new()
@@ -48,7 +48,7 @@ impl Record {
         Ok(Self { channel, versions, until })
     }
 
-    /// Everything up to now.
+    /// Stops recording, and returns all versions up to now.
     pub(super) async fn end(self) -> anyhow::Result<Vec<Version>> {
         let now =
             KvClient::new(self.channel).range(RangeRequest { key: "/".into(), ..RangeRequest::default() }).await?;
@@ -76,7 +76,7 @@ async fn follow(channel: Channel, mut end: tokio::sync::watch::Receiver<i64>) ->
         let answer = tokio::select! {
             answer = stream.message() => answer?.context("the watch ended")?,
             _ = end.changed() => {
-                // Else nothing would come once nobody writes any more.
+                // Otherwise no response would arrive once writes have stopped.
                 let progress = RequestUnion::ProgressRequest(Default::default());
                 requests.send(WatchRequest { request_union: Some(progress) }).await?;
                 continue;
@@ -92,7 +92,7 @@ async fn follow(channel: Channel, mut end: tokio::sync::watch::Receiver<i64>) ->
             versions.push(Version {
                 revision: kv.mod_revision,
                 key: String::from_utf8(kv.key.into())?,
-                // What is sealed is no JSON, and not needed.
+                // Encrypted values are not JSON, and are not needed.
                 object: (!deleted).then(|| serde_json::from_slice(&kv.value).unwrap_or_default()),
                 fence: kv.cause.and_then(|cause| cause.fence),
             });

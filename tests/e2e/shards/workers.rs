@@ -1,4 +1,4 @@
-//! Controller workers as processes of their own, made after the one that `trireme up` started, and what is done to them.
+//! Controller worker processes, modeled on the one that `trireme up` started, and the faults injected into them.
 
 use std::{
     collections::BTreeMap,
@@ -19,16 +19,16 @@ use trireme_testkit::{Cluster, poll, ports};
 use super::CLAIM;
 use crate::support::{LONG, http_get};
 
-/// Name of the workers' claims.
+/// The name of the workers' shard lease group.
 const GROUP: &str = "trireme-controllers";
-/// So many at once.
+/// The maximum number of concurrent workers.
 const MOST: usize = 8;
 
-/// When a worker ran: from, until.
+/// The start and end of each period in which a worker ran.
 pub(super) type Lives = BTreeMap<String, Vec<(SystemTime, Option<SystemTime>)>>;
 
 struct Worker {
-    /// As in its claims.
+    /// The holder identity in its Leases.
     identity: String,
     port: u16,
     process: Child,
@@ -36,17 +36,17 @@ struct Worker {
     frozen: Option<Instant>,
 }
 
-/// All of them, and a second API server.
+/// All workers, and a second API server.
 pub(super) struct Workers {
-    /// Program and arguments.
+    /// The binary and its arguments.
     command: Vec<String>,
     doors: [String; 2],
     logs: std::path::PathBuf,
     workers: Vec<Worker>,
-    /// The port of the worker that `up` started, which is never touched.
+    /// The port of the worker that `up` started, which gets no faults.
     first: u16,
     lives: Lives,
-    /// What those that were stopped held then.
+    /// The fences that the paused workers held when they were paused.
     stale: Vec<Fence>,
     apiserver: Child,
 }
@@ -58,7 +58,7 @@ fn command(cluster: &Cluster, process: &str) -> anyhow::Result<Vec<String>> {
     Ok(words.split_terminator('\0').map(str::to_owned).collect())
 }
 
-/// Gives a flag another value.
+/// Sets a flag's value.
 fn set(command: &mut Vec<String>, flag: &str, value: &str) {
     command.retain(|word| !word.starts_with(&format!("--{flag}=")));
     command.push(format!("--{flag}={value}"));
@@ -71,7 +71,7 @@ fn spawn(command: &[String], log: &std::path::Path) -> anyhow::Result<Child> {
     Ok(command.args(arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?)
 }
 
-/// The claims of the workers that look at `/debug/shards`: of the shards, then of the leader.
+/// A worker's view of the shard leases. `/debug/shards` lists those first, and then the leader's lease.
 fn overview(port: u16) -> anyhow::Result<Value> {
     let page: Value = serde_json::from_str(&http_get("127.0.0.1", port, "/debug/shards")?)?;
     ensure!(page[0]["identity"].is_string(), "no claims: {page}");
@@ -79,7 +79,7 @@ fn overview(port: u16) -> anyhow::Result<Value> {
 }
 
 impl Workers {
-    /// The worker that `up` started, and a second API server, at which all others are too.
+    /// Begins with the worker that `up` started, and starts a second API server that all other workers also use.
     pub(super) fn new(cluster: &Cluster) -> anyhow::Result<Self> {
         let logs = cluster.state().join("logs");
         let (port, resources) = (ports::reserve()?, ports::reserve()?);
@@ -100,7 +100,7 @@ impl Workers {
         Ok(Self { command, doors, logs, workers: Vec::new(), first: port, lives, stale: Vec::new(), apiserver })
     }
 
-    /// The gRPC doors of both API servers.
+    /// The gRPC endpoints of both API servers.
     pub(super) fn doors(&self) -> &[String; 2] {
         &self.doors
     }
@@ -109,7 +109,7 @@ impl Workers {
         self.lives.clone()
     }
 
-    /// One more.
+    /// Starts another worker.
     pub(super) fn start(&mut self) -> anyhow::Result<()> {
         if self.workers.len() + 1 >= MOST {
             return Ok(());
@@ -126,13 +126,13 @@ impl Workers {
         Ok(())
     }
 
-    /// Time passes; who was stopped for longer than its claim lasts is woken.
+    /// Waits, and resumes the workers that have been paused for longer than the lease duration.
     pub(super) fn pass(&mut self, time: Duration) -> anyhow::Result<()> {
         std::thread::sleep(time);
         self.wake(CLAIM + Duration::from_secs(4))
     }
 
-    /// Wakes all that were stopped.
+    /// Resumes all paused workers.
     pub(super) fn thaw(&mut self) -> anyhow::Result<()> {
         while self.workers.iter().any(|worker| worker.frozen.is_some()) {
             self.pass(Duration::from_secs(1))?;
@@ -149,7 +149,7 @@ impl Workers {
         Ok(())
     }
 
-    /// The one that runs longest and may be touched.
+    /// The longest-running worker that may get a fault.
     fn victim(&self) -> Option<usize> {
         let awake = self.workers.iter().enumerate().filter(|(_, worker)| worker.frozen.is_none());
         awake.min_by_key(|(_, worker)| worker.started).map(|(index, _)| index)
@@ -161,7 +161,7 @@ impl Workers {
         }
     }
 
-    /// SIGSTOP, past its claim.
+    /// Pauses a worker with SIGSTOP until its leases have expired.
     pub(super) fn freeze(&mut self) -> anyhow::Result<()> {
         let Some(victim) = self.victim() else { return Ok(()) };
         let seen = overview(self.workers[victim].port)?;
@@ -184,12 +184,12 @@ impl Workers {
         Ok(())
     }
 
-    /// SIGTERM.
+    /// Sends SIGTERM to a worker.
     pub(super) fn end(&mut self) -> anyhow::Result<()> {
         self.stop(Signal::SIGTERM)
     }
 
-    /// SIGKILL.
+    /// Sends SIGKILL to a worker.
     pub(super) fn kill(&mut self) -> anyhow::Result<()> {
         self.stop(Signal::SIGKILL)
     }
@@ -203,12 +203,13 @@ impl Workers {
         Ok(())
     }
 
-    /// The claims that a worker had when it was stopped, each as the fence of what it might still have in its hands.
+    /// The shard leases that workers held when they were paused, as the fences of writes that they may still have
+    /// pending.
     pub(super) fn stale(&self) -> &[Fence] {
         &self.stale
     }
 
-    /// Whether each worker that runs has its share.
+    /// Checks that each running worker has its share.
     pub(super) fn even(&self) -> anyhow::Result<()> {
         let seen = overview(self.first)?;
         let workers = seen["workers"].as_array().context("workers")?;
@@ -216,7 +217,7 @@ impl Workers {
         let sum = |field: &str| workers.iter().filter_map(|worker| worker[field].as_u64()).sum::<u64>();
         let all = sum("shards");
         ensure!(all == seen["shards"].as_array().map_or(0, Vec::len) as u64, "some are free: {workers:?}");
-        // Shards are shared by what is in them: each counts as one key more than it has.
+        // Shards are balanced by weight, which is a shard's number of keys plus one.
         let load = |worker: &Value| Some(worker["shards"].as_u64()? + worker["keys"].as_u64()?);
         let least = workers.iter().filter_map(load).min().unwrap_or_default();
         ensure!(least * workers.len() as u64 * 2 >= all + sum("keys"), "{workers:?}");

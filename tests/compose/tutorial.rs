@@ -1,0 +1,41 @@
+//! Runs the commands of `docs/tutorial.md` in one shell, and looks for the output that it shows.
+
+use std::process::Command;
+
+use anyhow::ensure;
+use regex::Regex;
+
+use crate::stack::Stack;
+
+const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
+/// The test's engine has its own client. Spans and history arrive shortly after a change, which a reader never notices.
+const PRELUDE: &str = r#"set -eu
+docker() {
+    case "$*" in *"trireme trace"* | *"trireme history"*) sleep 5 ;; esac
+    command "${DOCKER:-docker}" "$@" </dev/null
+}
+"#;
+
+/// The lines of all code blocks in this language.
+fn lines(language: &str) -> impl Iterator<Item = &'static str> {
+    let blocks = TUTORIAL.split("```").skip(1).step_by(2);
+    blocks.filter_map(move |block| block.strip_prefix(language)).flat_map(str::lines).filter(|line| !line.is_empty())
+}
+
+#[test]
+fn the_tutorial_works_as_written() -> anyhow::Result<()> {
+    let stack = Stack::up()?;
+    let script = PRELUDE.lines().chain(lines("sh")).collect::<Vec<_>>().join("\n");
+    let checkout = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    let output = Command::new("bash").args(["-c", &script]).current_dir(checkout).output()?;
+    // After a failure, the node is still paused.
+    let _ = stack.compose(&["unpause"]);
+
+    let printed = String::from_utf8(output.stdout)?;
+    ensure!(output.status.success(), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    for expected in lines("text") {
+        let pattern = expected.split('…').map(|part| regex::escape(part.trim())).collect::<Vec<_>>().join(".*");
+        ensure!(Regex::new(&pattern)?.is_match(&printed), "no line like {expected:?} in:\n{printed}");
+    }
+    Ok(())
+}
