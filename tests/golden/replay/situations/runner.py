@@ -21,6 +21,9 @@ FINAL_QUIET_PERIOD = 1
 CONVERGENCE_TIMEOUT = 8
 # The scheduler's cache cannot be observed; allow this long for new nodes to reach it.
 SCHEDULER_CACHE_DELAY = 0.2
+# A preemptor gets this event if its victim is still terminating after one second, which a busy machine can cause.
+# It is required where the recording has it, and tolerated elsewhere.
+SLOW_VICTIM_EVENT = "preemption: not eligible due to a terminating pod on the nominated node."
 
 
 class StepError(Exception):
@@ -206,6 +209,8 @@ def _poll(condition: Callable[[], bool], timeout: float) -> bool:
 
 def _compare(expected: Object, actual: Object) -> list[Difference]:
     def with_event_set(state: Object) -> Object:
-        return state | {"events": dict.fromkeys(state.get("events", []), "(present)")}
+        recorded = expected.get("events", [])
+        events = [event for event in state.get("events", []) if event in recorded or SLOW_VICTIM_EVENT not in event]
+        return state | {"events": dict.fromkeys(events, "(present)")}
 
     return list(compare(with_event_set(expected), with_event_set(actual)))
