@@ -71,8 +71,11 @@ impl Cluster for Api {
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         let request = request.into_inner();
-        let change = MemberChange::Update { id: request.id, peer_urls: peer_urls(&request.peer_ur_ls)? };
-        let members = self.change(change).await?;
+        // Like etcd, report an unknown member before malformed URLs.
+        let is_known = self.node.roster().members.contains_key(&request.id);
+        let peer_urls =
+            peer_urls(&request.peer_ur_ls).map_err(|error| if is_known { error } else { Error::MemberNotFound })?;
+        let members = self.change(MemberChange::Update { id: request.id, peer_urls }).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: self.header(0), members }))
     }
 
