@@ -1,7 +1,7 @@
 //! Checks the store's history against the invariants.
 //!
 //! In revision order, a key's epoch never decreases and equals that of the lease of the key's shard at that revision.
-//! No shard stays with a stopped worker for longer than the lease duration plus two seconds. No Deployment has more
+//! No shard stays with a stopped worker for longer than the lease duration plus [`SLACK`]. No Deployment has more
 //! Pods than it may.
 
 use std::{
@@ -160,8 +160,8 @@ mod tests {
         part.object.as_mut().unwrap()["metadata"]["annotations"][SELECTOR] = json!(half.to_string());
         elsewhere.fence.as_mut().unwrap().key = astray;
         assert!(judge_all(&[part, elsewhere], &lives).unwrap_err().contains("is not in"));
-        let late = [claim(1, "w", 0), claim(3, "v", 18)];
-        assert!(judge_all(&late, &lives).unwrap_err().contains("left out for 13s"));
+        let late = [claim(1, "w", 0), claim(3, "v", 21)];
+        assert!(judge_all(&late, &lives).unwrap_err().contains("left out for 16s"));
         let many: Vec<Version> =
             std::iter::once(claim(1, "w", 0)).chain((2..7).map(|n| pod(n, &n.to_string(), 1))).collect();
         assert!(judge_all(&many, &lives).unwrap_err().contains("has 5 Pods"));

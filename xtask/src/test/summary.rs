@@ -41,7 +41,7 @@ impl Row {
 
 pub(super) fn table(rows: &[Row], elapsed: Duration) -> String {
     let time = |duration: Duration| format!("{}m{:02}s", duration.as_secs() / 60, duration.as_secs() % 60);
-    let line = |name: &str, result: &str, detail: &str| format!("{name:13}{result:9}{detail}\n");
+    let line = |name: &str, result: &str, detail: &str| format!("{name:18}{result:9}{detail}\n");
     let rows = rows.iter().map(|row| match &row.outcome {
         Outcome::Passed => line(&row.name, "passed", &time(row.duration)),
         Outcome::Failed => line(&row.name, "FAILED", &time(row.duration)),
@@ -72,7 +72,10 @@ mod tests {
     fn a_missing_prerequisite_is_a_skip_that_fails_only_on_request() {
         let rows = [Row::measure("unit", || Ok(())), Row::measure("e2e", || require(false, "needs root"))];
         let table = table(&rows, Duration::from_secs(65));
-        assert!(table.ends_with("e2e          skipped  needs root\nelapsed               1m05s\n"), "{table}");
+        assert!(
+            table.ends_with("e2e               skipped  needs root\nelapsed                    1m05s\n"),
+            "{table}"
+        );
         assert!(verdict(&rows, false).is_ok());
         assert_eq!(verdict(&rows, true).unwrap_err().to_string(), "skipped despite --no-skips: e2e");
     }
