@@ -32,7 +32,7 @@ const MARK: &str = "TRIREME_STATE_DIR";
 /// is deleted at logout.
 const SESSION_VARIABLES: [&str; 3] = ["XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS", "NOTIFY_SOCKET"];
 /// The niceness of a high-priority process, which then gets three times the CPU share of a normal one.
-const HIGH_PRIORITY: &str = "-5";
+pub(crate) const HIGH_PRIORITY: i8 = -5;
 /// The polling interval.
 pub(crate) const POLL: Duration = Duration::from_millis(20);
 
@@ -49,8 +49,8 @@ pub(crate) struct Process {
     pub(crate) environment: Vec<(String, String)>,
     /// The network namespace it runs in, `None` for this machine's.
     pub(crate) namespace: Option<String>,
-    /// Whether it gets the CPU before containerd and the Pods do. Needs root.
-    pub(crate) high_priority: bool,
+    /// Its niceness. A negative one needs root.
+    pub(crate) niceness: i8,
     /// Its readiness check.
     pub(crate) ready: Ready,
 }
@@ -161,8 +161,8 @@ impl Process {
     /// The binary, behind the wrappers that set its priority and namespace. Each wrapper keeps the pid.
     fn command(&self) -> Command {
         let mut wrappers = Vec::new();
-        if self.high_priority {
-            wrappers.extend(["nice", "-n", HIGH_PRIORITY].map(str::to_owned));
+        if self.niceness != 0 {
+            wrappers.extend(["nice".to_owned(), "-n".to_owned(), self.niceness.to_string()]);
         }
         if let Some(namespace) = &self.namespace {
             wrappers.extend(["nsenter".to_owned(), format!("--net=/run/netns/{namespace}"), "--".to_owned()]);
@@ -381,7 +381,7 @@ mod tests {
             arguments: vec![argument.into()],
             environment: vec![],
             namespace: None,
-            high_priority: false,
+            niceness: 0,
             ready: Ready::Tcp(1),
         }
     }

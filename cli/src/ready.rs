@@ -88,7 +88,7 @@ mod tests {
             arguments: vec!["600".into()],
             environment: vec![],
             namespace: None,
-            high_priority: false,
+            niceness: 0,
             ready: Ready::Tcp(1),
         };
         sleeper.start(&state).unwrap();

@@ -68,7 +68,7 @@ mod tests {
             arguments: vec![argument.to_owned(), "--leader-elect=true".to_owned()],
             environment: vec![],
             namespace: None,
-            high_priority: false,
+            niceness: 0,
             ready: Ready::Tcp(1),
         }
     }

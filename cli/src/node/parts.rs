@@ -99,7 +99,7 @@ impl Parts {
             arguments: [arguments, self.common.clone()].concat(),
             environment: Vec::new(),
             namespace: None,
-            high_priority: false,
+            niceness: 0,
             ready: Ready::Http(self.pages, port),
         }
     }
@@ -134,7 +134,7 @@ impl Parts {
             arguments: vec![format!("--config={}", config.display()), "--log-level=warn".to_owned()],
             environment: Vec::new(),
             namespace: None,
-            high_priority: false,
+            niceness: 0,
             ready: Ready::Socket(self.socket.clone()),
         })
     }

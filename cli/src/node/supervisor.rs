@@ -91,7 +91,7 @@ mod tests {
             arguments: vec!["-c".into(), script],
             environment: vec![],
             namespace: None,
-            high_priority: false,
+            niceness: 0,
             ready: Ready::Tcp(1),
         }
     }

@@ -48,7 +48,7 @@ pub(super) fn relay(plan: &Plan<'_>, options: &Options) -> anyhow::Result<Option
         arguments,
         environment: Vec::new(),
         namespace: None,
-        high_priority: false,
+        niceness: 0,
         ready: Ready::Tcp(port),
     }))
 }

@@ -9,7 +9,7 @@ use trireme_proxy::Mode as ProxyMode;
 use super::services::Plan;
 use crate::{
     node::{Parts, Ports, network_flags, proxy_flags},
-    process::Process,
+    process::{HIGH_PRIORITY, Process},
     state::State,
 };
 
@@ -112,7 +112,7 @@ impl<'a> Node<'a> {
         let resolv_conf = super::loopback::write_resolv_conf(self.plan)?;
         kubelet.arguments.extend(resolv_conf.map(|file| format!("--resolv-conf={}", file.display())));
         // It sends the node's heartbeats.
-        kubelet.high_priority = true;
+        kubelet.niceness = HIGH_PRIORITY;
         Ok(self.inside(kubelet))
     }
 

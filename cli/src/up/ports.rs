@@ -191,7 +191,7 @@ mod tests {
             arguments: vec!["600".to_owned()],
             environment: vec![],
             namespace: None,
-            high_priority: false,
+            niceness: 0,
             ready: Ready::Tcp(1),
         };
         dns.start(&state).unwrap();

@@ -162,7 +162,7 @@ mod tests {
             arguments: vec![flag.into()],
             environment: vec![],
             namespace: None,
-            high_priority: false,
+            niceness: 0,
             ready: Ready::Tcp(1),
         };
         let check = |flag: &str, line: &[&str]| {

@@ -9,7 +9,7 @@ use super::{database, ports::Ports, store_identity::StoreIdentity};
 use crate::{
     bus,
     node::Containerd,
-    process::{Process, Ready},
+    process::{HIGH_PRIORITY, Process, Ready},
     state::{Instance, State},
 };
 
@@ -85,14 +85,14 @@ impl Plan<'_> {
             arguments,
             environment: Vec::new(),
             namespace: None,
-            high_priority: self.has_nodes(),
+            niceness: self.control_plane_niceness(),
             ready,
         }
     }
 
     /// Without nodes no Pods compete for the CPU, and `up` may lack the privilege to raise a priority.
-    fn has_nodes(&self) -> bool {
-        !self.instance.nodes.is_empty()
+    fn control_plane_niceness(&self) -> i8 {
+        if self.instance.nodes.is_empty() { 0 } else { HIGH_PRIORITY }
     }
 
     /// The flags of every service.
@@ -122,7 +122,7 @@ impl Plan<'_> {
             arguments: vec![format!("--config={}", file.display())],
             environment: Vec::new(),
             namespace: None,
-            high_priority: self.has_nodes(),
+            niceness: self.control_plane_niceness(),
             ready: Ready::Tcp(port),
         })
     }
@@ -305,7 +305,10 @@ impl Plan<'_> {
             "--requestheader-allowed-names=front-proxy-client".to_owned(),
             format!("--health-bind-address=127.0.0.1:{health}"),
         ]);
-        Ok(self.process("recorder", "recorder", arguments, Ready::Http(LOOPBACK, health)))
+        let mut recorder = self.process("recorder", "recorder", arguments, Ready::Http(LOOPBACK, health));
+        // It catches up after a burst of writes, so it leaves the CPU to the API server during one.
+        recorder.niceness += 5;
+        Ok(recorder)
     }
 
     /// How a component reaches the API server at `host`: its kubeconfig and the gRPC endpoint.
