@@ -16,6 +16,7 @@ use crate::pod::view::{self, Role};
 use crate::volumes::Volumes;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use std::time::Duration;
+use tokio::sync::Mutex;
 use trireme_proto::runtime::v1 as pb;
 
 const RETRY: Duration = Duration::from_secs(10);
@@ -27,7 +28,8 @@ struct Images {
     mounted: Vec<(String, String)>,
 }
 
-/// Starts a container. An error becomes its waiting state.
+/// Starts a container. An error becomes its waiting state. `starting` is locked while the runtime starts it.
+#[allow(clippy::too_many_arguments, reason = "the container, its Pod's resources and the worker's state")]
 pub(in crate::pod) async fn start(
     host: &Host,
     pod: &Pod,
@@ -36,6 +38,7 @@ pub(in crate::pod) async fn start(
     state: &PodState,
     volumes: &Volumes,
     pulls: &mut Pulls,
+    starting: &Mutex<()>,
 ) -> Result<(), StartError> {
     let images = pull_images(host, pod, container, sandbox, pulls).await?;
     let log_root = container::log_directory(&host.config.pod_log_dir, pod);
@@ -56,7 +59,9 @@ pub(in crate::pod) async fn start(
         .map_err(|error| refuse(host, pod, container, "CreateContainerError", &error))?;
     let event = |reason, message: &str| host.api.events.pod(pod, Some(&container.name), false, reason, message.into());
     event("Created", "Container created");
+    let uninterrupted = starting.lock().await;
     host.cri.start_container(&id).await.map_err(|error| refuse(host, pod, container, "RunContainerError", &error))?;
+    drop(uninterrupted);
     event("Started", "Container started");
     if let Some(links) = &host.config.container_log_links {
         let log = log_root.join(container::log_path(&container.name, restart_count));

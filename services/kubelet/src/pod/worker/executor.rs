@@ -20,6 +20,7 @@ use k8s_openapi::jiff::Timestamp;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
 
 /// The interval between back-off events of one container.
 const BACKOFF_EVENT_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,6 +33,8 @@ pub(super) struct Executor {
     host: Arc<Host>,
     restarts: Backoffs,
     pulls: Pulls,
+    /// Locked during `StartContainer`. If that call is cancelled, the runtime records a failed start with exit code 128.
+    pub(super) starting: Arc<Mutex<()>>,
     pub(super) failures: Failures,
     /// When each container's last back-off event was recorded.
     backoff_events: HashMap<String, Instant>,
@@ -43,6 +46,7 @@ impl Executor {
             restarts: Backoffs::up_to(host.config.max_restart_backoff),
             host,
             pulls: Pulls::default(),
+            starting: Arc::default(),
             failures: Failures::new(),
             backoff_events: HashMap::new(),
         }
@@ -164,7 +168,8 @@ impl Executor {
         if let Some(end) = last_exit(container, state) {
             self.restarts.next(&backoff_key(container), end);
         }
-        match start::start(&self.host, pod, (role, container), sandbox, state, volumes, &mut self.pulls).await {
+        let (pulls, starting) = (&mut self.pulls, &self.starting);
+        match start::start(&self.host, pod, (role, container), sandbox, state, volumes, pulls, starting).await {
             Ok(()) => {
                 self.failures.remove(&container.name);
                 true

@@ -105,13 +105,19 @@ impl PodSyncer {
         let outcome = if desired.must_stop() || self.state != WorkerState::Running {
             self.stop(&desired, on_probe).await
         } else {
-            let mut interrupt = self.desired.clone();
+            let (mut changes, starting) = (self.desired.clone(), self.executor.starting.clone());
             let expiry = deadline::expiry(self.desired.clone(), self.start_time());
+            let interrupt = async move {
+                tokio::select! {
+                    _ = changes.wait_for(|newer| newer.must_stop() || newer.evicted.is_some()) => {}
+                    () = expiry => {}
+                }
+                drop(starting.lock().await);
+            };
             tokio::select! {
                 biased;
                 outcome = self.run(&desired, on_probe) => outcome,
-                _ = interrupt.wait_for(|newer| newer.must_stop() || newer.evicted.is_some()) => Ok(Next::AT_ONCE),
-                () = expiry => Ok(Next::AT_ONCE),
+                () = interrupt => Ok(Next::AT_ONCE),
             }
         };
         self.tracker.trace.settle(outcome.as_ref().err());
