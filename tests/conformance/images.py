@@ -102,6 +102,7 @@ class Builder:
             *(file(name, self._sources / "agnhost/porter" / name) for name in ("localhost.crt", "localhost.key")),
             *self._optional("coredns"),
             symlink("usr/local/bin/iperf", "/usr/bin/iperf"),
+            self._binary("busybox", "usr/local/bin/netstat"),
             file("etc/passwd", (self._debian / "etc/passwd").read_bytes() + AGNHOST_PASSWD),
             file("etc/group", (self._debian / "etc/group").read_bytes() + AGNHOST_GROUP),
         )

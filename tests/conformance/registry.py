@@ -1,6 +1,7 @@
 """Serve the images of build-images.sh as a read-only OCI registry mirror."""
 
 import argparse
+import contextlib
 import json
 import re
 import shutil
@@ -37,7 +38,8 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         if blob := self._send_headers():
-            with blob.open("rb") as content:
+            # A node drops the connection when the Pod that needs the image is deleted.
+            with blob.open("rb") as content, contextlib.suppress(ConnectionError):
                 shutil.copyfileobj(content, self.wfile)
 
     def log_request(self, code: int | str = "-", size: int | str = "-") -> None:

@@ -50,7 +50,9 @@ impl Suite<'_> {
         ginkgo.arg(format!("--procs={processes}")).arg(format!("--focus=({})$", names.join("|")));
         ginkgo.arg("--output-dir").arg(&folder).arg(self.kit.program("e2e.test")).arg("--");
         ginkgo.arg("--provider=skeleton").arg(format!("--kubeconfig={}", self.kubeconfig.display()));
-        ginkgo.arg(format!("--kubectl-path={}", paths::tool("kubectl").display()));
+        // One test copies this file into a Pod, so it must not be a link.
+        let kubectl = paths::tool("kubectl").canonicalize().context("kubectl")?;
+        ginkgo.arg(format!("--kubectl-path={}", kubectl.display()));
         ginkgo.arg(format!("--e2e-output-dir={}", folder.display()));
         if !tests.iter().any(|test| test.needs("nodes")) {
             // Otherwise the suite counts the nodes, and aborts if there are none.
