@@ -538,7 +538,7 @@ services:
     image: trireme.local/pki:0.1.0
     profiles: [backup]
     init: true
-    # It writes to a directory of the host, whoever owns that.
+    # It writes to a host directory, which any user may own.
     user: root
     cap_add: [DAC_OVERRIDE]
     environment: [TRIREME_BACKUP_PASSPHRASE]
