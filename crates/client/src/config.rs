@@ -60,6 +60,8 @@ pub struct Config {
     pub certificate_authority: Option<Vec<u8>>,
     /// Client certificate and key (PEM).
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
+    /// The files that `identity` was read from. The client reconnects with their new contents when they change.
+    pub identity_files: Option<(PathBuf, PathBuf)>,
     /// Bearer token.
     pub token: Option<Token>,
     /// The name in the server's certificate, if it is not the host of the address.
@@ -160,6 +162,9 @@ impl Config {
             (None, None) => None,
             _ => return Err(Error::Config("a client certificate needs its key, and the other way round".into())),
         };
+        let is_inline = !user.client_certificate_data.is_empty() || !user.client_key_data.is_empty();
+        let identity_files = (identity.is_some() && !is_inline)
+            .then(|| (base.join(&user.client_certificate), base.join(&user.client_key)));
         let token = match filled(user.token_file) {
             Some(file) => Some(Token::File(base.join(file))),
             None => filled(user.token).map(Token::Fixed),
@@ -167,14 +172,33 @@ impl Config {
         let authority =
             given("certificate-authority", &cluster.certificate_authority_data, &cluster.certificate_authority)?;
         Ok(Self {
-            server: parse_url(filled(cluster.server).as_deref().unwrap_or("http://localhost:8080"))?,
             resources_endpoint,
             certificate_authority: authority,
             identity,
+            identity_files,
             token,
             tls_server_name: filled(cluster.tls_server_name),
             insecure_skip_tls_verify: cluster.insecure_skip_tls_verify,
             namespace: filled(context.namespace),
+            ..Self::for_server(filled(cluster.server).as_deref().unwrap_or("http://localhost:8080"))?
+        })
+    }
+
+    /// An anonymous client of the server at this URL, which trusts no CA yet.
+    ///
+    /// # Errors
+    /// The URL is invalid.
+    pub fn for_server(url: &str) -> Result<Self, Error> {
+        Ok(Self {
+            server: parse_url(url)?,
+            resources_endpoint: None,
+            certificate_authority: None,
+            identity: None,
+            identity_files: None,
+            token: None,
+            tls_server_name: None,
+            insecure_skip_tls_verify: false,
+            namespace: None,
             user_agent: default_user_agent(),
             qps: None,
             burst: 30,
@@ -196,20 +220,21 @@ impl Config {
         let directory = Path::new(SERVICE_ACCOUNT);
         let namespace = read(&directory.join("namespace")).ok().and_then(|n| String::from_utf8(n).ok());
         Ok(Self {
-            server: parse_url(&format!("https://{host}:{port}"))?,
-            resources_endpoint: None,
             certificate_authority: Some(read(&directory.join("ca.crt"))?),
-            identity: None,
             token: Some(Token::File(directory.join("token"))),
-            tls_server_name: None,
-            insecure_skip_tls_verify: false,
             namespace,
-            user_agent: default_user_agent(),
-            qps: None,
-            burst: 30,
-            warnings: true,
-            event_trace_ids: false,
+            ..Self::for_server(&format!("https://{host}:{port}"))?
         })
+    }
+
+    /// Authenticates with the certificate and key in one PEM file, and with nothing else.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn with_certificate_file(self, file: &Path) -> Result<Self, Error> {
+        let pem = read(file)?;
+        let identity_files = Some((file.to_owned(), file.to_owned()));
+        Ok(Self { identity: Some((pem.clone(), pem)), identity_files, token: None, ..self })
     }
 
     /// Disables the logging of warnings, for a component that uses deprecated kinds on purpose.
@@ -235,7 +260,7 @@ fn parse_url(text: &str) -> Result<Url, Error> {
     Url::parse(&text).map_err(|e| Error::Config(format!("{text:?} is not an address: {e}")))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Error> {
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
     std::fs::read(path).map_err(|e| Error::Config(format!("cannot read {}: {e}", path.display())))
 }
 

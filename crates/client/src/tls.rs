@@ -1,11 +1,13 @@
-//! TLS of the REST transport.
+//! The TLS configuration of the REST transport, and reconnection after a client certificate is renewed.
+
+use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
-use trireme_service::tls::{any_server, provider};
+use trireme_service::tls::{Reloading, any_server, provider};
 
-use crate::config::Config;
+use crate::config::{Config, read};
 use crate::error::Error;
 
 fn bad(what: &str, error: impl std::fmt::Display) -> Error {
@@ -42,4 +44,28 @@ pub(crate) fn client_config(config: &Config) -> Result<ClientConfig, Error> {
             builder.with_client_auth_cert(chain, key).map_err(|e| bad("client certificate", e))
         }
     }
+}
+
+/// A connection pool that `connect` replaces whenever the files of the client certificate change.
+///
+/// The API server checks a connection's certificate for every request, so a connection is useless once that has expired.
+/// Requests and watches in progress finish on the previous pool.
+pub(crate) fn reconnecting<T>(
+    config: &Config,
+    connect: impl Fn(&Config) -> Result<T, Error> + Send + Sync + 'static,
+) -> Result<Arc<Reloading<T>>, Error> {
+    let config = config.clone();
+    let files = config.identity_files.clone().filter(|_| config.identity.is_some());
+    let watched = files.iter().flat_map(|(certificate, key)| [certificate.clone(), key.clone()]).collect();
+    let current = move || match &files {
+        Some((certificate, key)) => {
+            connect(&Config { identity: Some((read(certificate)?, read(key)?)), ..config.clone() })
+        }
+        None => connect(&config),
+    };
+    Reloading::new(watched, move || current().map_err(|error| trireme_service::Error::Certificate(error.to_string())))
+        .map_err(|error| match error {
+            trireme_service::Error::Certificate(reason) => Error::Config(reason),
+            other => Error::Config(other.to_string()),
+        })
 }

@@ -34,16 +34,12 @@ impl std::fmt::Debug for Grpc {
 impl Grpc {
     /// Connects when the first call is made, and again whenever the connection broke.
     pub(crate) fn new(config: &Config, endpoint: &str, bearer: Option<Arc<Bearer>>) -> Result<Self, Error> {
-        let addresses: Vec<&str> = endpoint.split(',').map(str::trim).filter(|e| !e.is_empty()).collect();
-        let mut endpoints = Vec::new();
-        for address in &addresses {
-            endpoints.push(make_endpoint(config, address)?);
-        }
-        let channel = match endpoints.len() {
-            0 => return Err(Error::Config("--resources-endpoint is empty".into())),
-            1 => endpoints[0].connect_lazy(),
-            _ => Channel::balance_list(endpoints.into_iter()),
-        };
+        // A channel's task must outlive the actor whose call happens to replace the channel.
+        let (addresses, runtime) = (endpoint.to_owned(), tokio::runtime::Handle::current());
+        let channel = crate::tls::reconnecting(config, move |config| {
+            let _entered = runtime.enter();
+            channel(config, &addresses)
+        })?;
         Ok(Self::over(Stub { channel, endpoint: endpoint.to_owned(), bearer }))
     }
 
@@ -54,6 +50,16 @@ impl Grpc {
 
     fn over(stub: Stub) -> Self {
         Self { watches: Watches::start(stub.clone()), stub }
+    }
+}
+
+fn channel(config: &Config, addresses: &str) -> Result<Channel, Error> {
+    let addresses = addresses.split(',').map(str::trim).filter(|address| !address.is_empty());
+    let endpoints = addresses.map(|address| make_endpoint(config, address)).collect::<Result<Vec<_>, _>>()?;
+    match endpoints.as_slice() {
+        [] => Err(Error::Config("--resources-endpoint is empty".into())),
+        [only] => Ok(only.connect_lazy()),
+        _ => Ok(Channel::balance_list(endpoints.into_iter())),
     }
 }
 

@@ -11,6 +11,7 @@ use tonic::transport::Channel;
 use trireme_machinery::status::{Reason, Status};
 use trireme_proto::resources::v1 as proto;
 use trireme_proto::resources::v1::resources_client::ResourcesClient;
+use trireme_service::tls::Reloading;
 use trireme_telemetry::{Cause, Hop, TraceParent};
 
 use crate::error::{Error, whole};
@@ -22,14 +23,14 @@ const MAX_MESSAGE: usize = 256 << 20;
 /// Opens calls and streams.
 #[derive(Clone)]
 pub(super) struct Stub {
-    pub(super) channel: Channel,
+    pub(super) channel: Arc<Reloading<Channel>>,
     pub(super) endpoint: String,
     pub(super) bearer: Option<Arc<Bearer>>,
 }
 
 impl Stub {
     pub(super) fn client(&self) -> ResourcesClient<Channel> {
-        ResourcesClient::new(self.channel.clone())
+        ResourcesClient::new(Channel::clone(&self.channel.get()))
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE)
     }

@@ -19,7 +19,7 @@ use trireme_machinery::codec::deep;
 use trireme_machinery::gvk;
 use trireme_machinery::status::{Reason, Status};
 use trireme_service::tasks::{OnPanic, Tasks};
-use trireme_service::tls::{Https, HttpsConnector};
+use trireme_service::tls::{Https, HttpsConnector, Reloading};
 use trireme_telemetry::{Cause, TraceParent};
 use url::Url;
 
@@ -43,9 +43,11 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_'
 const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
+type Pool = Client<HttpsConnector, Full<Bytes>>;
+
 /// The REST API of any API server.
 pub(crate) struct Rest {
-    http: Client<HttpsConnector, Full<Bytes>>,
+    http: Arc<Reloading<Pool>>,
     server: Url,
     bearer: Option<Arc<Bearer>>,
     user_agent: HeaderValue,
@@ -57,22 +59,25 @@ impl std::fmt::Debug for Rest {
     }
 }
 
+fn pool(config: &Config) -> Result<Pool, Error> {
+    let name = config.tls_server_name.clone();
+    let https = Https { name, patience: Duration::from_secs(10), plain: true, http2: true };
+    let connector = https.connector(tls::client_config(config)?).map_err(|e| {
+        let name = config.tls_server_name.as_deref().unwrap_or_default();
+        Error::Config(format!("tls-server-name {name:?}: {e}"))
+    })?;
+    Ok(Client::builder(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .pool_timer(TokioTimer::new())
+        .http2_keep_alive_interval(Duration::from_secs(30))
+        .http2_keep_alive_timeout(Duration::from_secs(15))
+        .build(connector))
+}
+
 impl Rest {
     pub(crate) fn new(config: &Config, bearer: Option<Arc<Bearer>>) -> Result<Self, Error> {
-        let name = config.tls_server_name.clone();
-        let way = Https { name, patience: Duration::from_secs(10), plain: true, http2: true };
-        let connector = way.connector(tls::client_config(config)?).map_err(|e| {
-            let name = config.tls_server_name.as_deref().unwrap_or_default();
-            Error::Config(format!("tls-server-name {name:?}: {e}"))
-        })?;
-        let http = Client::builder(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .pool_timer(TokioTimer::new())
-            .http2_keep_alive_interval(Duration::from_secs(30))
-            .http2_keep_alive_timeout(Duration::from_secs(15))
-            .build(connector);
         Ok(Self {
-            http,
+            http: tls::reconnecting(config, pool)?,
             server: config.server.clone(),
             bearer,
             user_agent: HeaderValue::from_str(&config.user_agent)
@@ -122,7 +127,7 @@ impl Rest {
             None => Bytes::new(),
         };
         let request = request.body(Full::new(body)).map_err(|e| Error::encode("request", e))?;
-        self.http.request(request).await.map_err(|e| self.unreachable(e))
+        self.http.get().request(request).await.map_err(|e| self.unreachable(e))
     }
 
     /// A GET of any path: discovery, logs, health.

@@ -1,7 +1,7 @@
 //! Calls one store member at a time, and fails over when it returns an error or does not respond.
 
 use std::future::Future;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,6 +20,7 @@ use trireme_proto::mvccpb::KeyValue;
 use trireme_proto::store::v1::store_client::StoreClient;
 use trireme_proto::store::v1::{ReadIndexRequest, ReadIndexResponse};
 use trireme_service::Backoff;
+use trireme_service::tls::Reloading;
 use trireme_telemetry::Hop;
 use trireme_telemetry::grpc::{ClientTrace, ClientTraceService};
 
@@ -56,7 +57,8 @@ pub(crate) struct Member {
 /// A client of the store. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Client {
-    members: Arc<[Member]>,
+    /// Replaced when a certificate file changes.
+    members: Arc<Reloading<Vec<Member>>>,
     current: Arc<AtomicUsize>,
     cluster: Arc<AtomicU64>,
 }
@@ -86,42 +88,36 @@ pub(crate) struct Page<'a> {
 impl Client {
     /// Creates a client for the members that the flags specify. It connects lazily.
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
-        let tls = tls(config)?;
-        let mut members = Vec::new();
-        for url in &config.etcd_servers {
-            let bad = |source: tonic::transport::Error| Error::Server { url: url.clone(), source };
-            let mut endpoint = Endpoint::from_shared(url.clone())
-                .map_err(bad)?
-                .connect_timeout(CONNECT)
-                .http2_keep_alive_interval(SILENCE)
-                .keep_alive_timeout(SILENCE)
-                .keep_alive_while_idle(true)
-                .initial_stream_window_size(1 << 20)
-                .initial_connection_window_size(4 << 20);
-            if url.starts_with("https") {
-                endpoint = endpoint.tls_config(tls.clone()).map_err(bad)?;
-            }
-            let mut connector = HttpConnector::new();
-            connector.enforce_http(false);
-            connector.set_nodelay(true);
-            connector.set_keepalive(Some(Duration::from_secs(10)));
-            // The timeout covers TLS only with a custom connector.
-            members.push(Member::new(endpoint.connect_with_connector_lazy(connector)));
-        }
-        if members.is_empty() {
+        let servers = Servers {
+            urls: config.etcd_servers.clone(),
+            authority: config.etcd_cafile.clone(),
+            identity: config.etcd_certfile.clone().zip(config.etcd_keyfile.clone()),
+        };
+        if servers.connect()?.is_empty() {
             return Err(Error::Flag("--etcd-servers names no server".to_owned()));
         }
-        Ok(Self { members: members.into(), current: Arc::default(), cluster: Arc::default() })
+        let runtime = tokio::runtime::Handle::current();
+        let members = Reloading::new(servers.files(), move || {
+            let _entered = runtime.enter();
+            servers.connect().map_err(|error| trireme_service::Error::Certificate(error.to_string()))
+        })?;
+        Ok(Self { members, current: Arc::default(), cluster: Arc::default() })
     }
 
     /// The member that responded last.
     pub(crate) fn member(&self) -> Member {
-        self.members[self.current.load(Ordering::Relaxed) % self.members.len()].clone()
+        self.current_member().1
+    }
+
+    fn current_member(&self) -> (usize, Member) {
+        let members = self.members.get();
+        let index = self.current.load(Ordering::Relaxed) % members.len();
+        (index, members[index].clone())
     }
 
     /// Switches to another member, unless another caller has already switched from `from`.
     fn turn(&self, from: usize) {
-        let next = (from + 1) % self.members.len();
+        let next = (from + 1) % self.members.get().len();
         let _ = self.current.compare_exchange(from, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
@@ -138,10 +134,10 @@ impl Client {
         let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).with_jitter(1.0);
         let mut repeated = false;
         loop {
-            let at = self.current.load(Ordering::Relaxed) % self.members.len();
+            let (at, member) = self.current_member();
             let until = deadline.min(Instant::now() + ATTEMPT);
             let mut turns = true;
-            let why = match timeout_at(until, op(self.members[at].clone())).await {
+            let why = match timeout_at(until, op(member)).await {
                 Ok(Ok(response)) => return Ok(Answered { answer: response.into_inner(), repeated }),
                 Ok(Err(status)) if transient(&status) => {
                     turns = !is_well(&status);
@@ -308,15 +304,49 @@ fn refusal(status: tonic::Status) -> Error {
     }
 }
 
-fn tls(config: &Config) -> Result<ClientTlsConfig, Error> {
-    let mut tls = ClientTlsConfig::new();
-    if let Some(path) = &config.etcd_cafile {
-        tls = tls.ca_certificate(Certificate::from_pem(read(path)?));
+/// The store's members, and the files with which to authenticate them and the API server.
+struct Servers {
+    urls: Vec<String>,
+    authority: Option<PathBuf>,
+    identity: Option<(PathBuf, PathBuf)>,
+}
+
+impl Servers {
+    fn files(&self) -> Vec<PathBuf> {
+        let identity = self.identity.iter().flat_map(|(certificate, key)| [certificate, key]);
+        identity.chain(&self.authority).cloned().collect()
     }
-    if let (Some(cert), Some(key)) = (&config.etcd_certfile, &config.etcd_keyfile) {
-        tls = tls.identity(Identity::from_pem(read(cert)?, read(key)?));
+
+    fn connect(&self) -> Result<Vec<Member>, Error> {
+        let mut tls = ClientTlsConfig::new();
+        if let Some(path) = &self.authority {
+            tls = tls.ca_certificate(Certificate::from_pem(read(path)?));
+        }
+        if let Some((certificate, key)) = &self.identity {
+            tls = tls.identity(Identity::from_pem(read(certificate)?, read(key)?));
+        }
+        let member = |url: &String| channel(url, &tls).map_err(|source| Error::Server { url: url.clone(), source });
+        self.urls.iter().map(|url| member(url).map(Member::new)).collect()
     }
-    Ok(tls)
+}
+
+fn channel(url: &str, tls: &ClientTlsConfig) -> Result<Channel, tonic::transport::Error> {
+    let mut endpoint = Endpoint::from_shared(url.to_owned())?
+        .connect_timeout(CONNECT)
+        .http2_keep_alive_interval(SILENCE)
+        .keep_alive_timeout(SILENCE)
+        .keep_alive_while_idle(true)
+        .initial_stream_window_size(1 << 20)
+        .initial_connection_window_size(4 << 20);
+    if url.starts_with("https") {
+        endpoint = endpoint.tls_config(tls.clone())?;
+    }
+    let mut connector = HttpConnector::new();
+    connector.enforce_http(false);
+    connector.set_nodelay(true);
+    connector.set_keepalive(Some(Duration::from_secs(10)));
+    // The timeout covers TLS only with a custom connector.
+    Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
