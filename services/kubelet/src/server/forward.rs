@@ -93,6 +93,9 @@ async fn open(
             if kind == "error" {
                 streams.data(stream, &[], true).await?;
             }
+        }
+        // Clients read the data channel's port before the error channel's.
+        for channel in [index * 2, index * 2 + 1] {
             codec.send(session, channel, &port.to_le_bytes()).await;
         }
     }

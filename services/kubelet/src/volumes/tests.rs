@@ -230,9 +230,9 @@ async fn what_failed_half_way_is_finished_by_the_next_try() {
             Some(serde_json::from_value(serde_json::json!({"fsGroup": group})).unwrap());
         let outcome = root.set_up(&pod, &around, &world.fake, Some(&mut world.credentials)).await;
         let Ok(standing) = outcome else { continue };
-        for name in ["d", "m"] {
+        for (name, mode) in [("d", 0o2777), ("m", 0o3777)] {
             let meta = std::fs::metadata(&standing[name].path).unwrap();
-            assert_eq!((meta.mode() & 0o7777, meta.gid()), (0o2777, 4711), "{name}");
+            assert_eq!((meta.mode() & 0o7777, meta.gid()), (mode, 4711), "{name}");
         }
         return;
     }

@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use nix::mount::MsFlags;
 use std::path::Path;
 
-/// Mounts a tmpfs unless `path` is already a mount point, and returns whether it did. It is world-writable, and new
+/// Mounts a tmpfs unless `path` is already a mount point, and returns whether it did. As upstream it is world-writable and sticky, and new
 /// files belong to `group`.
 pub(super) fn mount(path: &Path, limit: Option<i64>, group: Option<u32>) -> Result<bool> {
     if mounted::is_mount(path)? {
@@ -13,8 +13,8 @@ pub(super) fn mount(path: &Path, limit: Option<i64>, group: Option<u32>) -> Resu
     }
     // Mode and group are mount options, so that they take effect atomically with the mount.
     let mut options = match group {
-        Some(group) => format!("mode=02777,gid={group}"),
-        None => "mode=0777".to_owned(),
+        Some(group) => format!("mode=03777,gid={group}"),
+        None => "mode=01777".to_owned(),
     };
     if let Some(bytes) = limit.filter(|bytes| *bytes > 0) {
         options.push_str(&format!(",size={bytes}"));
