@@ -22,6 +22,12 @@ pub struct Target {
     headers: Vec<(String, String)>,
 }
 
+struct Response {
+    status: u16,
+    location: Option<String>,
+    body: bytes::Bytes,
+}
+
 impl Target {
     /// Reads an httpGet; `ip` is the Pod's.
     pub fn of(get: &HTTPGetAction, container: &Container, ip: &str) -> Result<Self> {
@@ -40,6 +46,11 @@ impl Target {
 
 /// 2xx and 3xx count as success. Redirects to the same host are followed.
 pub async fn probe(target: &Target, timeout: Duration) -> Result<(), Failure> {
+    probe_with_warning(target, timeout).await.map(drop)
+}
+
+/// Like [`probe`], with a warning if the last response is a redirect.
+pub(super) async fn probe_with_warning(target: &Target, timeout: Duration) -> Result<Option<String>, Failure> {
     let late = || {
         Failure::Failed(format!(
             "Get \"{}\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)",
@@ -47,8 +58,11 @@ pub async fn probe(target: &Target, timeout: Duration) -> Result<(), Failure> {
         ))
     };
     match tokio::time::timeout(timeout, follow(target, PROBE_AGENT, timeout)).await.map_err(|_| late())? {
-        Ok(200..=399) => Ok(()),
-        Ok(code) => Err(Failure::Failed(format!("HTTP probe failed with statuscode: {code}"))),
+        Ok(Response { status: 200..=299, .. }) => Ok(None),
+        Ok(Response { status: 300..=399, body, .. }) => {
+            Ok(Some(format!("Probe terminated redirects, Response body: {}", String::from_utf8_lossy(&body))))
+        }
+        Ok(Response { status: code, .. }) => Err(Failure::Failed(format!("HTTP probe failed with statuscode: {code}"))),
         Err(error) => Err(Failure::Failed(error)),
     }
 }
@@ -67,8 +81,8 @@ pub async fn get(target: &Target, timeout: Duration) -> Result<(), String> {
     follow(&plain, HOOK_AGENT, timeout).await.map(drop).map_err(|_| error)
 }
 
-/// The status code after redirects on the same host.
-async fn follow(target: &Target, agent: &str, timeout: Duration) -> Result<u16, String> {
+/// The response after redirects on the same host.
+async fn follow(target: &Target, agent: &str, timeout: Duration) -> Result<Response, String> {
     let mut headers = target.headers.clone();
     for (name, default) in [("User-Agent", agent), ("Accept", "*/*")] {
         if !headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name)) {
@@ -79,21 +93,16 @@ async fn follow(target: &Target, agent: &str, timeout: Duration) -> Result<u16, 
     }
     let mut url = target.url.clone();
     for _ in 0..MAX_REDIRECTS {
-        let (status, location) =
-            once(&url, &headers, timeout).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
-        match (status.as_u16(), location.and_then(|location| url.join(&location).ok())) {
+        let response = once(&url, &headers, timeout).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
+        match (response.status, response.location.as_ref().and_then(|location| url.join(location).ok())) {
             (301 | 302 | 303 | 307 | 308, Some(next)) if next.host_str() == target.url.host_str() => url = next,
-            (code, _) => return Ok(code),
+            _ => return Ok(response),
         }
     }
     Err(format!("Get \"{url}\": stopped after {MAX_REDIRECTS} redirects"))
 }
 
-async fn once(
-    url: &url::Url,
-    headers: &[(String, String)],
-    timeout: Duration,
-) -> Result<(http::StatusCode, Option<String>), String> {
+async fn once(url: &url::Url, headers: &[(String, String)], timeout: Duration) -> Result<Response, String> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let port = url.port_or_known_default().unwrap_or(80);
     let stream = connect(host, port, timeout).await?;
@@ -103,11 +112,7 @@ async fn once(
     exchange(TokioIo::new(tls::handshake(host, stream).await?), url, headers).await
 }
 
-async fn exchange<S>(
-    io: TokioIo<S>,
-    url: &url::Url,
-    headers: &[(String, String)],
-) -> Result<(http::StatusCode, Option<String>), String>
+async fn exchange<S>(io: TokioIo<S>, url: &url::Url, headers: &[(String, String)]) -> Result<Response, String>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -124,12 +129,12 @@ where
     let request = request.header("Connection", "close").body(Empty::<bytes::Bytes>::new());
     let answer = sender.send_request(request.map_err(|error| error.to_string())?).await;
     let answer = answer.map_err(|error| error.to_string())?;
-    let status = answer.status();
+    let status = answer.status().as_u16();
     let location = answer.headers().get("location").and_then(|value| value.to_str().ok()).map(str::to_owned);
     // Read a few KiB of the body, so that the container does not see a short response cut off.
-    drop(Limited::new(answer.into_body(), MAX_BODY).collect().await);
+    let body = Limited::new(answer.into_body(), MAX_BODY).collect().await.map(|body| body.to_bytes());
     connection.abort();
-    Ok((status, location))
+    Ok(Response { status, location, body: body.unwrap_or_default() })
 }
 
 #[cfg(test)]
@@ -176,6 +181,10 @@ mod tests {
         ])
         .await;
         probe(&target(ok), second).await.unwrap();
+        let other_host =
+            serve(&["HTTP/1.1 302 Found\r\nLocation: http://0.0.0.0/\r\nContent-Length: 5\r\n\r\nFound"]).await;
+        let warning = probe_with_warning(&target(other_host), second).await.unwrap();
+        assert_eq!(warning.as_deref(), Some("Probe terminated redirects, Response body: Found"));
         let bad = serve(&["HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n"]).await;
         let failure = probe(&target(bad), second).await.unwrap_err();
         assert_eq!(failure, Failure::Failed("HTTP probe failed with statuscode: 503".into()));

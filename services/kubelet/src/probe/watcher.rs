@@ -71,7 +71,7 @@ impl Watchers {
         for (key, (container, probe, started_at)) in wanted {
             self.tasks.entry(key.clone()).or_insert_with(|| {
                 let (container_id, kind) = key;
-                let question = ContainerProbe {
+                let prober = ContainerProbe {
                     container: container.clone(),
                     container_id: container_id.clone(),
                     probe: probe.clone(),
@@ -85,7 +85,7 @@ impl Watchers {
                     kind,
                     probe,
                     started_at,
-                    question: Box::new(question),
+                    prober: Box::new(prober),
                     events: events.clone(),
                     report: report.clone(),
                     observer: self.observer.clone(),
@@ -121,8 +121,9 @@ fn running<'a>(pod: &Pod, state: &'a PodState) -> Vec<(Container, &'a crate::cri
 
 /// One attempt of a probe.
 #[async_trait]
-trait Question: Send + Sync {
-    async fn attempt(&self, timeout: Duration) -> Result<(), Failure>;
+trait Prober: Send + Sync {
+    /// A success may come with a warning.
+    async fn attempt(&self, timeout: Duration) -> Result<Option<String>, Failure>;
 }
 
 /// A probe of a container in the runtime.
@@ -135,9 +136,12 @@ struct ContainerProbe {
 }
 
 #[async_trait]
-impl Question for ContainerProbe {
-    async fn attempt(&self, timeout: Duration) -> Result<(), Failure> {
-        Check::of(&self.probe, &self.container, &self.ip)?.run(&self.cri, &self.container_id, timeout).await
+impl Prober for ContainerProbe {
+    async fn attempt(&self, timeout: Duration) -> Result<Option<String>, Failure> {
+        match Check::of(&self.probe, &self.container, &self.ip)? {
+            Check::Http(target) => super::http::probe_with_warning(&target, timeout).await,
+            check => check.run(&self.cri, &self.container_id, timeout).await.map(|()| None),
+        }
     }
 }
 
@@ -148,7 +152,7 @@ struct Watcher {
     kind: Kind,
     probe: Probe,
     started_at: i64,
-    question: Box<dyn Question>,
+    prober: Box<dyn Prober>,
     events: Arc<dyn Events>,
     report: Report,
     observer: Option<Observer>,
@@ -224,8 +228,14 @@ impl Watcher {
     async fn attempt(&self, timeout: Duration) -> Option<bool> {
         let mut last = None;
         for _ in 0..ATTEMPTS {
-            match self.question.attempt(timeout).await {
-                Ok(()) => return Some(true),
+            match self.prober.attempt(timeout).await {
+                Ok(warning) => {
+                    if let Some(warning) = warning {
+                        let message = format!("{} probe warning: {warning}", self.kind.title());
+                        self.events.pod(&self.pod, Some(&self.container), true, "ProbeWarning", message);
+                    }
+                    return Some(true);
+                }
                 Err(Failure::Failed(output)) => {
                     self.record_failure(format!("{} probe failed: {output}", self.kind.title()));
                     return Some(false);

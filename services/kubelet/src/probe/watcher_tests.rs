@@ -5,9 +5,9 @@ use std::sync::Mutex;
 struct Script(Arc<Mutex<std::vec::IntoIter<Result<(), Failure>>>>);
 
 #[async_trait]
-impl Question for Script {
-    async fn attempt(&self, _: Duration) -> Result<(), Failure> {
-        self.0.lock().unwrap().next().expect("the script goes on")
+impl Prober for Script {
+    async fn attempt(&self, _: Duration) -> Result<Option<String>, Failure> {
+        self.0.lock().unwrap().next().expect("the script goes on").map(|()| None)
     }
 }
 
@@ -44,7 +44,7 @@ async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>
         kind,
         probe: Probe { failure_threshold: Some(failure_threshold), success_threshold: Some(1), ..Probe::default() },
         started_at: 0,
-        question: Box::new(Script(script.clone())),
+        prober: Box::new(Script(script.clone())),
         events: told.clone(),
         report: Arc::new(move |outcome: Outcome| sink.lock().unwrap().push(outcome.success)),
         observer: None,
@@ -90,13 +90,13 @@ async fn an_attempt_that_could_not_run_is_made_again_at_once() {
 
 #[tokio::test]
 async fn a_runtime_outage_is_not_a_probe_failure() {
-    let question = ContainerProbe {
+    let prober = ContainerProbe {
         container: Container { name: "c".into(), ..Container::default() },
         container_id: "id".into(),
         probe: serde_json::from_value(serde_json::json!({"exec": {"command": ["true"]}})).unwrap(),
         ip: "127.0.0.1".into(),
         cri: Cri::absent(),
     };
-    let answer = question.attempt(Duration::from_secs(1)).await;
+    let answer = prober.attempt(Duration::from_secs(1)).await;
     assert!(matches!(answer, Err(Failure::Errored(_))), "{answer:?}");
 }

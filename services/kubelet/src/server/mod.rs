@@ -12,6 +12,7 @@ pub mod logs;
 mod outcome;
 mod relay;
 mod remote;
+mod running_pods;
 mod runtime;
 mod spdy;
 mod stats;
@@ -94,6 +95,8 @@ pub fn serve(
             .route("/healthz/{check}", web::get().to(page))
             .route("/pods", web::get().to(pods))
             .route("/pods/", web::get().to(pods))
+            .route("/runningpods", web::get().to(running_pods))
+            .route("/runningpods/", web::get().to(running_pods))
             .route("/metrics", web::get().to(metrics))
             .route("/metrics/{name}", web::get().to(named_metrics))
             .route("/debug/spans", web::get().to(page))
@@ -129,7 +132,7 @@ async fn admit(state: &State, request: &HttpRequest) -> std::result::Result<(), 
     state.gate.check(request).await.map_err(|refusal| {
         HttpResponse::build(refusal.code()).content_type(ContentType::plaintext()).body(refusal.to_string())
     })?;
-    let debugging = ["containerLogs", "exec", "attach", "portForward", "run"];
+    let debugging = ["containerLogs", "exec", "attach", "portForward", "run", "runningpods"];
     let route = request.match_pattern().unwrap_or_default();
     if !state.host.config.debugging_handlers && route.split('/').nth(1).is_some_and(|name| debugging.contains(&name)) {
         return Err(HttpResponse::MethodNotAllowed().body("Debug endpoints are disabled.\n"));
@@ -185,6 +188,15 @@ async fn pods(state: Data, request: HttpRequest) -> HttpResponse {
     };
     let list = k8s_openapi::List { items, metadata: Default::default() };
     HttpResponse::Ok().json(list)
+}
+
+async fn running_pods(state: Data, request: HttpRequest) -> HttpResponse {
+    admitted!(state, request);
+    let cri = &state.host.cri;
+    match futures::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None)) {
+        Ok((sandboxes, containers)) => HttpResponse::Ok().json(running_pods::list(&sandboxes, &containers)),
+        Err(error) => text(500, error.to_string()),
+    }
 }
 
 async fn stats(state: Data, request: HttpRequest) -> HttpResponse {
