@@ -7,6 +7,9 @@ use anyhow::{Context as _, bail};
 use super::kit::{Kit, Registry};
 use crate::cluster::Cluster;
 
+/// The number of nodes.
+pub(crate) const COUNT: u8 = 2;
+
 /// The nodes' configuration, before the cluster starts.
 pub(crate) struct Nodes<'a> {
     kit: &'a Kit,
@@ -27,7 +30,7 @@ impl<'a> Nodes<'a> {
     /// The arguments of `trireme up`.
     pub(crate) fn arguments(&self) -> Vec<String> {
         vec![
-            "--nodes=2".to_owned(),
+            format!("--nodes={COUNT}"),
             format!("--registry-hosts={}", self.hosts.path().display()),
             "--runtime-handler=test-handler=io.containerd.runc.v2".to_owned(),
         ]

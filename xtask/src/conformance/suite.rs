@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 
-use super::{kit::Kit, list::Test};
+use super::{kit::Kit, list::Test, nodes};
 use crate::{paths, run::command};
 
 /// How much of a failure's message is shown.
@@ -54,10 +54,9 @@ impl Suite<'_> {
         let kubectl = paths::tool("kubectl").canonicalize().context("kubectl")?;
         ginkgo.arg(format!("--kubectl-path={}", kubectl.display()));
         ginkgo.arg(format!("--e2e-output-dir={}", folder.display()));
-        if !tests.iter().any(|test| test.needs("nodes")) {
-            // Otherwise the suite counts the nodes, and aborts if there are none.
-            ginkgo.arg("--num-nodes=0");
-        }
+        // Without this the suite aborts if there are no nodes, and tests that need two skip themselves.
+        let nodes = if tests.iter().any(|test| test.needs("nodes")) { nodes::COUNT } else { 0 };
+        ginkgo.arg(format!("--num-nodes={nodes}"));
         // The exit code shows only whether all passed. The report shows which did.
         let status = ginkgo.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).status().context("ginkgo")?;
         let report = folder.join("report.json");
