@@ -260,6 +260,12 @@ impl Identity {
         }
     }
 
+    /// The services besides the kubelet that may run on a joined node, and get their certificates through it.
+    #[must_use]
+    pub fn node_agents() -> [Self; 4] {
+        [Self::network(), Self::proxy(), Self::local_path(), Self::dns()]
+    }
+
     /// A cluster user who authenticates by certificate.
     #[must_use]
     pub fn user(name: &str, group: Option<&str>) -> Self {

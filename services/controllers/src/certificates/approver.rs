@@ -1,16 +1,21 @@
-//! Approves requests for kubelet client certificates if the requester is authorized
-//! (`system:certificates.k8s.io:certificatesigningrequests:nodeclient` and `:selfnodeclient`).
+//! Approves the certificate requests of nodes, if RBAC lets the requester create a subresource of signing requests.
+//!
+//! `nodeclient` and `selfnodeclient` are Kubernetes'. `selfnodeserver` and `nodeagent` are Trireme-specific, and only
+//! `trireme token create` grants them; see [`super::node_requests`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use trireme_client::{
     Action, Client, Clock, Controller, Object, ObjectKey, PostParams, ReconcileError, Reconciler, Store,
 };
 use trireme_pki::Request;
 
+use super::node_requests;
 use super::rules::Signer;
 use super::{APPROVED, DENIED, condition, is_issued, with_condition};
 use crate::cluster::Cluster;
@@ -18,10 +23,13 @@ use crate::cluster::Cluster;
 const NAME: &str = "certificatesigningrequest-approving";
 /// How long to wait before repeating a denied authorization check.
 const AGAIN: Duration = Duration::from_secs(60);
+/// How long to wait for a new Node to report the addresses that its kubelet requests.
+const NODE_DELAY: Duration = Duration::from_secs(2);
 
 struct Approver {
     client: Client,
     requests: Store<CertificateSigningRequest>,
+    nodes: Store<Node>,
     clock: Clock,
 }
 
@@ -29,8 +37,14 @@ struct Approver {
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let requests = cluster.signing_requests();
     let controller = cluster.leading(NAME).watch(&requests, |request| vec![request.key()]);
-    let reconciler =
-        Approver { client: cluster.client.clone(), requests: requests.store(), clock: cluster.clock.clone() };
+    let nodes = cluster.nodes();
+    let controller = controller.reads(&nodes);
+    let reconciler = Approver {
+        client: cluster.client.clone(),
+        requests: requests.store(),
+        nodes: nodes.store(),
+        clock: cluster.clock.clone(),
+    };
     (controller, Arc::new(reconciler))
 }
 
@@ -40,18 +54,33 @@ impl Reconciler for Approver {
         let Some(request) = self.requests.get(key) else { return Ok(Action::Done) };
         let is_decided = is_issued(&request) || [APPROVED, DENIED].iter().any(|c| condition(&request, c).is_some());
         let spec = &request.spec;
-        if is_decided || Signer::named(&spec.signer_name) != Some(Signer::KubeletClient) {
-            return Ok(Action::Done);
-        }
+        let Some(signer) = Signer::named(&spec.signer_name).filter(|_| !is_decided) else { return Ok(Action::Done) };
         let asked = Request::parse(&spec.request.0).map_err(ReconcileError::other)?;
-        if Signer::KubeletClient.objection(&asked, spec.usages.as_deref().unwrap_or_default()).is_some() {
+        if signer.objection(&asked, spec.usages.as_deref().unwrap_or_default()).is_some() {
             return Ok(Action::Done);
         }
         let is_own = spec.username.as_deref() == Some(asked.common_name.as_str());
-        let (own, any) = (("selfnodeclient", "self kubelet"), ("nodeclient", "kubelet"));
-        for (right, whose) in is_own.then_some(own).into_iter().chain([any]) {
-            if self.may(&request, right).await? {
-                let message = format!("Auto approving {whose} client certificate after SubjectAccessReview.");
+        // Each is a subresource, the resource name to authorize, and a description.
+        let mut permissions = Vec::new();
+        match signer {
+            Signer::KubeletClient => {
+                permissions.extend(is_own.then_some(("selfnodeclient", None, "self kubelet client")));
+                permissions.push(("nodeclient", None, "kubelet client"));
+            }
+            Signer::KubeletServing if is_own => {
+                if !node_requests::has_own_names(&asked, &self.nodes.list()) {
+                    return Ok(Action::RequeueAfter(NODE_DELAY));
+                }
+                permissions.push(("selfnodeserver", None, "self kubelet serving"));
+            }
+            Signer::Client if node_requests::is_for_agent(&asked) => {
+                permissions.push(("nodeagent", Some(asked.common_name.clone()), "node agent client"));
+            }
+            Signer::KubeletServing | Signer::Client => return Ok(Action::Done),
+        }
+        for (subresource, name, description) in permissions {
+            if self.may(&request, subresource, name).await? && !self.names_api_server(&asked).await? {
+                let message = format!("Auto approving {description} certificate after SubjectAccessReview.");
                 let approved = with_condition(&request, APPROVED, "AutoApproved", message, self.clock.now_seconds());
                 let body = serde_json::to_value(&approved).map_err(ReconcileError::other)?;
                 let api = self.client.api::<CertificateSigningRequest>();
@@ -65,13 +94,31 @@ impl Reconciler for Approver {
 }
 
 impl Approver {
+    /// Whether the certificate would be valid for an address of the `kubernetes` Service.
+    async fn names_api_server(&self, asked: &Request) -> Result<bool, ReconcileError> {
+        if asked.names.is_empty() {
+            return Ok(false);
+        }
+        let service = self.client.namespaced::<Service>("default").get("kubernetes").await?;
+        let slice = self.client.namespaced::<EndpointSlice>("default").get("kubernetes").await?;
+        let cluster_ips = service.spec.and_then(|spec| spec.cluster_ips).into_iter().flatten();
+        let endpoints = slice.endpoints.into_iter().flatten().flat_map(|endpoint| endpoint.addresses);
+        Ok(cluster_ips.chain(endpoints).any(|address| node_requests::has_address(asked, &address)))
+    }
+
     /// Whether the requester may create this subresource of signing requests.
-    async fn may(&self, request: &CertificateSigningRequest, right: &str) -> Result<bool, ReconcileError> {
+    async fn may(
+        &self,
+        request: &CertificateSigningRequest,
+        subresource: &str,
+        name: Option<String>,
+    ) -> Result<bool, ReconcileError> {
         let spec = &request.spec;
         let attributes = ResourceAttributes {
             group: Some("certificates.k8s.io".to_owned()),
             resource: Some("certificatesigningrequests".to_owned()),
-            subresource: Some(right.to_owned()),
+            subresource: Some(subresource.to_owned()),
+            name,
             verb: Some("create".to_owned()),
             ..ResourceAttributes::default()
         };

@@ -3,6 +3,7 @@
 
 pub(crate) mod approver;
 pub(crate) mod cleaner;
+mod node_requests;
 pub(crate) mod pod_cleaner;
 mod rules;
 pub(crate) mod signer;
