@@ -9,10 +9,12 @@ use trireme_client::{Store, Wakes};
 use trireme_telemetry::SpanExt as _;
 
 use crate::Error;
+use crate::overlay::{self, Encapsulation};
 use crate::plan::{Plan, Settings, plan};
 use crate::system;
 use crate::table::{Family, Table};
 use crate::trace::Reactions;
+use crate::vxlan;
 
 /// The CNI plugins that the configuration refers to.
 const PLUGINS: [&str; 4] = ["bridge", "host-local", "portmap", "loopback"];
@@ -23,6 +25,7 @@ pub struct Agent {
     settings: Settings,
     conf_dir: PathBuf,
     mtu: Option<u32>,
+    encapsulation: Encapsulation,
     nodes: Store<Node>,
     reactions: Reactions,
     table: Table,
@@ -35,7 +38,14 @@ impl Agent {
     #[must_use]
     pub fn new(settings: Settings, conf_dir: PathBuf, mtu: Option<u32>, nodes: Store<Node>, window: Duration) -> Self {
         let table = Table::new(Family::Ip, &settings.name);
-        Self { settings, conf_dir, mtu, nodes, reactions: Reactions::new(window), table, applied: None }
+        let (encapsulation, reactions) = (Encapsulation::default(), Reactions::new(window));
+        Self { settings, conf_dir, mtu, encapsulation, nodes, reactions, table, applied: None }
+    }
+
+    /// Sets when traffic to other nodes is encapsulated.
+    #[must_use]
+    pub fn with_encapsulation(self, encapsulation: Encapsulation) -> Self {
+        Self { encapsulation, ..self }
     }
 
     /// Replaces the store of Nodes. For tests, whose stores are immutable.
@@ -69,6 +79,13 @@ impl Agent {
     }
 
     async fn apply(&mut self, plan: &Plan) -> Result<(), Error> {
+        let paths = overlay::paths(plan, &self.nodes.list(), &system::connected_subnets().await?, self.encapsulation);
+        let tunnel = match (paths.tunnel, self.mtu) {
+            (Some(tunnel), Some(mtu)) => Some((mtu, tunnel)),
+            (Some(tunnel), None) => Some((vxlan::mtu(&tunnel).await?, tunnel)),
+            (None, _) => None,
+        };
+        let device = vxlan::device(&self.settings);
         let mut outcome = Ok(());
         let mut record = |step: &'static str, result: Result<bool, Error>| match result {
             Ok(true) => tracing::info!("{step} changed"),
@@ -77,19 +94,25 @@ impl Agent {
             Err(error) => tracing::error!(%error, "failed to update {step}"),
         };
         record("forwarding", system::enable_forwarding().await);
-        record("routes", system::set_routes(&plan.routes).await);
+        record("routes", system::set_routes(&paths.direct).await);
         let mut ranges = vec![self.settings.cluster_cidr.unwrap_or(plan.pod_cidr)];
         if !ranges[0].contains(plan.pod_cidr) {
             ranges.push(plan.pod_cidr);
         }
         record("iptables", system::accept_forwarded(&ranges).await);
-        record("rules", self.set_rules(&plan.rules).await);
+        let tunnel_rules = tunnel.as_ref().map(|(_, tunnel)| tunnel.rules(&self.settings.name, &device));
+        record("rules", self.set_rules(&(plan.rules.clone() + &tunnel_rules.unwrap_or_default())).await);
+        match &tunnel {
+            Some((mtu, tunnel)) => record("VXLAN", vxlan::apply(&device, tunnel, *mtu).await),
+            None => record("VXLAN", vxlan::remove(&device).await),
+        }
         outcome?;
         // Last, because the runtime starts Pods as soon as this file exists.
         let mtu = match (self.mtu, plan.node_ip) {
             (None, Some(address)) => system::mtu_of(address).await?,
             (given, _) => given,
         };
+        let mtu = mtu.into_iter().chain(tunnel.map(|(mtu, _)| mtu)).min();
         let file = conf_file(&self.conf_dir, &self.settings);
         if system::write_file(&file, &format!("{:#}\n", plan.conflist(&self.settings, mtu)))? {
             tracing::info!(file = %file.display(), range = %plan.pod_cidr, "CNI configuration written");

@@ -13,8 +13,8 @@ use tokio::process::Command;
 
 use crate::agent::conf_file;
 use crate::plan::Settings;
-use crate::system::{self, COMMAND_TIMEOUT, COMMENT, IP, IPTABLES, NFT, run};
-use crate::{Error, policy};
+use crate::system::{self, COMMAND_TIMEOUT, COMMENT, IP, IPTABLES, NFT, link_exists, run};
+use crate::{Error, policy, vxlan};
 
 /// libcni's cache of results.
 pub const RESULTS: &str = "/var/lib/cni/results";
@@ -51,6 +51,7 @@ pub async fn cleanup(settings: &Settings, places: &Places) -> Result<(), Error> 
     if link_exists(&settings.bridge) {
         note(run(IP, &["link", "delete", &settings.bridge], "").await.map(drop));
     }
+    note(vxlan::remove(&vxlan::device(settings)).await.map(drop));
     note(policy::remove_table(settings).await);
     let table = &settings.name;
     note(run(NFT, &["-f", "-"], &format!("add table ip {table}\ndelete table ip {table}\n")).await.map(drop));
@@ -124,11 +125,6 @@ fn host_port_removals(rules: &str) -> Vec<Vec<&str>> {
             std::iter::once(verb).chain(words.filter(|word| !word.is_empty()).skip(1)).collect()
         })
         .collect()
-}
-
-fn link_exists(name: &str) -> bool {
-    let devices = std::fs::read_to_string("/proc/thread-self/net/dev").unwrap_or_default();
-    devices.lines().filter_map(|line| line.split_once(':')).any(|(device, _)| device.trim() == name)
 }
 
 /// Records of this network: `<network>-<container id>-<interface>`. Another network's name may begin with this one's.

@@ -11,6 +11,7 @@ use trireme_service::args::parse_duration;
 
 use crate::Error;
 use crate::agent::check_plugins;
+use crate::overlay::Encapsulation;
 use crate::plan::Settings;
 
 /// The longest name of a network interface.
@@ -45,7 +46,10 @@ pub struct Args {
     /// CIDR of all Pods; traffic from a Pod to any other address is masqueraded. Defaults to the nodes' Pod CIDRs.
     #[arg(long, value_name = "CIDR")]
     pub(crate) cluster_cidr: Option<String>,
-    /// MTU of Pods. Defaults to that of the interface with the node's address.
+    /// When traffic between nodes uses VXLAN, on UDP port 4789. Use one value on all nodes.
+    #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
+    pub(crate) encapsulation: Encapsulation,
+    /// MTU of Pods. Defaults to that of the interface with the node's address, less 50 bytes if the node uses VXLAN.
     #[arg(long, value_name = "BYTES")]
     pub(crate) mtu: Option<u32>,
     /// Enforce NetworkPolicies. Disable it if another program enforces them.

@@ -10,7 +10,7 @@
 //! Invariants:
 //! - The CNI configuration is written last and atomically, after the routes, rules and policies are in place.
 //! - Other programs' routes and rules are left alone. The agent's stay when it exits; `--cleanup` ([`cleanup`]) removes them.
-//! - Nodes reach each other's InternalIP without a router in between; there is no encapsulation.
+//! - Traffic is encapsulated only where a plain route cannot work, unless `--encapsulation` says otherwise ([`overlay`]).
 
 pub mod actor;
 pub mod agent;
@@ -18,12 +18,14 @@ pub mod cleanup;
 mod config;
 mod entry;
 mod error;
+pub mod overlay;
 pub mod plan;
 pub mod policy;
 mod run;
 pub mod system;
 mod table;
 mod trace;
+mod vxlan;
 
 pub use config::Args;
 pub use entry::main;

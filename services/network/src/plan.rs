@@ -154,7 +154,7 @@ fn pod_cidr(node: &Node) -> Option<Cidr> {
     spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr).find_map(|range| range.parse().ok())
 }
 
-fn internal_ip(node: &Node) -> Option<Ipv4Addr> {
+pub(crate) fn internal_ip(node: &Node) -> Option<Ipv4Addr> {
     let addresses = node.status.as_ref()?.addresses.as_ref()?;
     addresses.iter().filter(|address| address.type_ == "InternalIP").find_map(|address| address.address.parse().ok())
 }

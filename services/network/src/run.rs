@@ -61,9 +61,12 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     context.serve_pages(HEALTH_ADDRESS, None).await?;
 
     tracing::info!(node = settings.node_name, network = settings.name, "waiting for this node's Pod CIDR");
-    let Args { cni_conf_dir, mtu, trace_window, sync_period, .. } = args;
+    let Args { cni_conf_dir, mtu, encapsulation, trace_window, sync_period, .. } = args;
     let store = nodes.store();
-    let create = move || Agent::new(settings.clone(), cni_conf_dir.clone(), mtu, store.clone(), trace_window);
+    let create = move || {
+        Agent::new(settings.clone(), cni_conf_dir.clone(), mtu, store.clone(), trace_window)
+            .with_encapsulation(encapsulation)
+    };
     let agent = Handle::spawn("pod network", create);
     tasks.spawn("pod network", async move {
         nodes.synced().await;

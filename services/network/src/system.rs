@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use trireme_machinery::cidr::Cidr;
@@ -32,6 +33,7 @@ pub(crate) struct Program {
 }
 
 pub(crate) const IP: Program = Program { name: "ip", package: "iproute2" };
+pub(crate) const BRIDGE: Program = Program { name: "bridge", package: "iproute2" };
 pub(crate) const NFT: Program = Program { name: "nft", package: "nftables" };
 pub(crate) const IPTABLES: Program = Program { name: "iptables", package: "iptables" };
 const MODPROBE: Program = Program { name: "modprobe", package: "kmod" };
@@ -237,6 +239,32 @@ pub async fn mtu_of(address: Ipv4Addr) -> Result<Option<u32>, Error> {
     let has = |link: &&Link| link.addr_info.iter().any(|info| info.local.as_deref() == Some(&address));
     // The loopback's MTU exceeds that of any real interface.
     Ok(links.iter().find(has).filter(|link| link.ifname != "lo").map(|link| link.mtu))
+}
+
+/// The subnets that this node reaches without a router.
+pub(crate) async fn connected_subnets() -> Result<Vec<Cidr>, Error> {
+    let routes = list(IP, &["-4", "route", "show", "scope", "link"]).await?;
+    let subnet = |destination: &str| match destination {
+        "default" => "0.0.0.0/0".parse().ok(),
+        host if !host.contains('/') => format!("{host}/32").parse().ok(),
+        range => range.parse().ok(),
+    };
+    Ok(routes.iter().filter_map(|route| subnet(route["dst"].as_str()?)).collect())
+}
+
+/// The entries that an iproute2 command lists.
+pub(crate) async fn list(program: Program, args: &[&str]) -> Result<Vec<Value>, Error> {
+    let listing = run(program, &[&["-json"], args].concat(), "").await?;
+    if listing.trim().is_empty() {
+        return Ok(Vec::new());
+    }
+    let command = format!("{} {}", program.name, args.join(" "));
+    serde_json::from_str(&listing).map_err(|error| Error::Failed { command, reason: error.to_string() })
+}
+
+pub(crate) fn link_exists(name: &str) -> bool {
+    let devices = std::fs::read_to_string("/proc/thread-self/net/dev").unwrap_or_default();
+    devices.lines().filter_map(|line| line.split_once(':')).any(|(device, _)| device.trim() == name)
 }
 
 pub(crate) async fn run(program: Program, args: &[&str], input: &str) -> Result<String, Error> {

@@ -1,0 +1,117 @@
+//! Maintains the node's VXLAN device, with its routes, neighbours and forwarding entries.
+//!
+//! A device's MAC address is derived from its node's address, so nodes exchange nothing and nothing is flooded or learned.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use serde_json::Value;
+
+use crate::Error;
+use crate::overlay::{Tunnel, VXLAN_ID, VXLAN_OVERHEAD, VXLAN_PORT};
+use crate::plan::Settings;
+use crate::system::{self, BRIDGE, IP, Program, run};
+
+const ETHERNET_MTU: u32 = 1500;
+/// The kernel's limit on an interface's name.
+const LONGEST_NAME: usize = 15;
+
+/// `trx`, or `trx-INSTANCE`.
+pub(crate) fn device(settings: &Settings) -> String {
+    settings.name.replacen("trireme", "trx", 1).chars().take(LONGEST_NAME).collect()
+}
+
+/// The largest packet that fits into the tunnel.
+pub(crate) async fn mtu(tunnel: &Tunnel) -> Result<u32, Error> {
+    Ok(system::mtu_of(tunnel.endpoint).await?.unwrap_or(ETHERNET_MTU).saturating_sub(VXLAN_OVERHEAD))
+}
+
+/// Removes the device, and with it its entries. Returns whether it existed.
+pub(crate) async fn remove(device: &str) -> Result<bool, Error> {
+    if !system::link_exists(device) {
+        return Ok(false);
+    }
+    run(IP, &["link", "delete", device], "").await.map(|_| true)
+}
+
+/// Returns whether anything changed.
+pub(crate) async fn apply(device: &str, tunnel: &Tunnel, mtu: u32) -> Result<bool, Error> {
+    let created = ensure_device(device, tunnel, mtu).await?;
+    let peers = tunnel.peers();
+
+    let wanted = peers.iter().map(|peer| (mac(*peer), peer.to_string())).collect();
+    let present = entries(BRIDGE, &["fdb", "show", "dev", device], "mac", "dst").await?;
+    let forwarding = changes(&present, &wanted, |verb, mac, peer| format!("fdb {verb} {mac} dev {device} dst {peer}"));
+    batch(BRIDGE, &forwarding).await?;
+
+    let wanted = peers.iter().map(|peer| (peer.to_string(), mac(*peer))).collect();
+    let present = entries(IP, &["-4", "neighbour", "show", "dev", device], "dst", "lladdr").await?;
+    let mut commands = changes(&present, &wanted, |verb, peer, mac| match verb {
+        "add" => format!("neighbour add {peer} dev {device} lladdr {mac} nud permanent"),
+        _ => format!("neighbour delete {peer} dev {device}"),
+    });
+    let wanted = tunnel.routes.iter().map(|(range, peer)| (range.to_string(), peer.to_string())).collect();
+    let present = entries(IP, &["-4", "route", "show", "dev", device], "dst", "gateway").await?;
+    commands.extend(changes(&present, &wanted, |verb, range, peer| {
+        format!("route {verb} {range} via {peer} dev {device} onlink")
+    }));
+    batch(IP, &commands).await?;
+    Ok(created || !forwarding.is_empty() || !commands.is_empty())
+}
+
+/// Creates the device, or recreates one that differs.
+async fn ensure_device(device: &str, tunnel: &Tunnel, mtu: u32) -> Result<bool, Error> {
+    let (mac, address) = (mac(tunnel.endpoint), tunnel.address.to_string());
+    if system::link_exists(device) {
+        let is_current = |link: &Value| {
+            let mut addresses = link["addr_info"].as_array().into_iter().flatten();
+            let is_up = link["flags"].as_array().is_some_and(|flags| flags.iter().any(|flag| flag == "UP"));
+            is_up && link["address"] == *mac && link["mtu"] == mtu && addresses.any(|info| info["local"] == *address)
+        };
+        if system::list(IP, &["address", "show", "dev", device]).await?.iter().any(is_current) {
+            return Ok(false);
+        }
+        remove(device).await?;
+    }
+    // Behind one-to-one NAT the endpoint is not a local address, and the kernel chooses the source.
+    let is_local = system::mtu_of(tunnel.endpoint).await?.is_some();
+    let local = if is_local { format!("local {}", tunnel.endpoint) } else { String::new() };
+    let commands = [
+        format!(
+            "link add {device} address {mac} mtu {mtu} type vxlan id {VXLAN_ID} dstport {VXLAN_PORT} nolearning {local}"
+        ),
+        format!("address add {address}/32 dev {device}"),
+        format!("link set {device} up"),
+    ];
+    batch(IP, &commands).await.map(|()| true)
+}
+
+fn mac(address: Ipv4Addr) -> String {
+    let [a, b, c, d] = address.octets();
+    format!("02:75:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+}
+
+/// Lists kernel entries as pairs of two of their fields.
+async fn entries(program: Program, args: &[&str], key: &str, value: &str) -> Result<BTreeMap<String, String>, Error> {
+    let text = |entry: &Value, field: &str| entry[field].as_str().unwrap_or_default().to_owned();
+    Ok(system::list(program, args).await?.iter().map(|entry| (text(entry, key), text(entry, value))).collect())
+}
+
+/// The `delete` and `add` commands that turn `present` into `wanted`.
+fn changes(
+    present: &BTreeMap<String, String>,
+    wanted: &BTreeMap<String, String>,
+    command: impl Fn(&str, &str, &str) -> String,
+) -> Vec<String> {
+    let (present, wanted): (BTreeSet<_>, BTreeSet<_>) = (present.iter().collect(), wanted.iter().collect());
+    let deletions = present.difference(&wanted).map(|(key, value)| command("delete", key, value));
+    deletions.chain(wanted.difference(&present).map(|(key, value)| command("add", key, value))).collect()
+}
+
+/// Runs all commands, also after one has failed.
+async fn batch(program: Program, commands: &[String]) -> Result<(), Error> {
+    if commands.is_empty() {
+        return Ok(());
+    }
+    run(program, &["-force", "-batch", "-"], &(commands.join("\n") + "\n")).await.map(drop)
+}
