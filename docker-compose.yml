@@ -167,6 +167,7 @@ services:
       - --service-account-issuer=https://kubernetes.default.svc.cluster.local
       - --service-cluster-ip-range=10.96.0.0/16
       - --authorization-mode=Node,RBAC
+      - --enable-bootstrap-token-auth
       - --kubelet-client-certificate=/pki/apiserver-kubelet-client.crt
       - --kubelet-client-key=/pki/apiserver-kubelet-client.key
       - --kubelet-certificate-authority=/pki/ca.crt

@@ -4,6 +4,8 @@
 //! trireme up       every service as its own process, a kubeconfig, the examples
 //! trireme status   the health of its processes and nodes
 //! trireme down     stops them; the next `up` finds everything as it was
+//! trireme token    prints the command with which another machine joins
+//! trireme join     makes this machine a node of a cluster
 //! trireme node     one node in the foreground, for a container of its own
 //! trireme pki      the keys and certificates alone
 //! trireme why      which component holds an object up, in any cluster
@@ -33,6 +35,7 @@ mod faults;
 mod history;
 mod host;
 mod images;
+mod join;
 mod lock;
 mod manifests;
 mod multicall;
@@ -75,6 +78,13 @@ enum Command {
     Status(status::Options),
     /// Stops a cluster and removes its networks and mounts. Its data is preserved.
     Down(down::Options),
+    /// Manages the bootstrap tokens with which other machines join.
+    #[command(subcommand)]
+    Token(join::tokens::Command),
+    /// Makes this machine a node of an existing cluster.
+    Join(join::Options),
+    /// Runs the services of a joined node in the foreground.
+    Agent(join::agent::Options),
     /// Saves a running cluster's objects and keys in one file, once or on a schedule.
     Backup(backup::Options),
     /// Prepares a new cluster from a backup.
@@ -116,6 +126,9 @@ fn main() -> ExitCode {
         Command::Completions(options) => completions::run(&options, &<Cli as clap::CommandFactory>::command()),
         Command::Relay(options) => relay::run(&options),
         Command::Down(options) => down::run(&options),
+        Command::Token(command) => join::tokens::run(&command),
+        Command::Join(options) => join::run(&options),
+        Command::Agent(options) => join::agent::run(&options),
         Command::Backup(options) => backup::run(&options),
         Command::Restore(options) => restore::run(&options),
         Command::Node(options) => node::run(&options),

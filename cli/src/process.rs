@@ -112,6 +112,12 @@ impl File {
 }
 
 impl Process {
+    /// Marks the process as the instance's, so that [`stop_strays`] finds it without a pid file.
+    pub(crate) fn marked(mut self, state: &State) -> Self {
+        self.environment.push((MARK.to_owned(), state.root().display().to_string()));
+        self
+    }
+
     /// Starts the process unless it is running. Returns whether it was started.
     pub(crate) fn start(&self, state: &State) -> anyhow::Result<bool> {
         if pid(state, &self.name)?.is_some() {
@@ -159,7 +165,7 @@ impl Process {
     }
 
     /// The binary, behind the wrappers that set its priority and namespace. Each wrapper keeps the pid.
-    fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let mut wrappers = Vec::new();
         if self.niceness != 0 {
             wrappers.extend(["nice".to_owned(), "-n".to_owned(), self.niceness.to_string()]);
@@ -341,6 +347,11 @@ pub(crate) fn runs(pid: i32) -> bool {
 /// Sends SIGTERM.
 pub(crate) fn terminate(pid: i32) -> anyhow::Result<()> {
     signal(pid, Signal::SIGTERM)
+}
+
+/// Sends SIGHUP to a process of the instance, if it runs.
+pub(crate) fn reload(state: &State, name: &str) -> anyhow::Result<()> {
+    pid(state, name)?.map_or(Ok(()), |pid| signal(pid, Signal::SIGHUP))
 }
 
 /// Sends SIGKILL.

@@ -32,6 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// A client for the API server.
 pub(crate) struct Api {
     client: kube::Client,
+    /// The API server's URL.
+    pub(crate) server: http::Uri,
     /// The default namespace.
     pub(crate) namespace: String,
     /// The expired credential, if any.
@@ -66,7 +68,7 @@ impl Api {
         let client = transport::client(&config, proxy).map_err(|e| Outcome::Unusable(faults::whole(&e)))?;
         let expired = expiry::expired(&config.auth_info, Timestamp::now());
         let namespace = config.default_namespace;
-        Ok(Self { client, namespace, expired })
+        Ok(Self { client, server: config.cluster_url, namespace, expired })
     }
 
     /// `GET path`, as JSON.

@@ -42,6 +42,11 @@ pub(crate) struct Options {
 /// Stops the instance. Its data stays for the next `up`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let existing = State::existing(&options.state_dir);
+    if let Some(state) = existing.as_ref().filter(|state| crate::join::is_joined_node(state.root())) {
+        let running = "this node is running; stop it with `systemctl stop trireme-node`, or by ending `trireme agent`";
+        let _lock = lock::try_take(state.root())?.context(running)?;
+        return stop_joined_node(state);
+    }
     let _lock = existing.as_ref().map(|state| lock::take(state.root())).transpose()?;
     if let Some(name) = &options.node {
         let state = existing.with_context(|| format!("there is no cluster in {}", options.state_dir.display()))?;
@@ -87,6 +92,15 @@ pub(crate) fn stop(state: &State) -> anyhow::Result<usize> {
         }
     }
     faults.result().map(|()| count)
+}
+
+/// Removes the containers, mounts and network of a joined node whose agent has stopped its processes.
+pub(crate) fn stop_joined_node(state: &State) -> anyhow::Result<()> {
+    let mut faults = Faults::default();
+    faults.note(process::stop_strays(state));
+    clean_agents(state, &state.id(), &mut faults);
+    clean(state, state, None, &mut faults);
+    faults.result()
 }
 
 /// Releases the host network and, after the last instance, removes the files that all instances share.

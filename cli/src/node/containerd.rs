@@ -80,11 +80,26 @@ impl Containerd {
         }
     }
 
+    /// The arguments that reproduce these options in any working directory.
+    pub(crate) fn to_arguments(&self) -> anyhow::Result<Vec<String>> {
+        let mut arguments = vec![format!("--cgroup-driver={}", self.cgroup_driver.name())];
+        if self.registry_hosts.is_some() {
+            arguments.push(format!("--registry-hosts={}", self.registry_path()?.display()));
+        }
+        let handlers = self.runtime_handler.iter();
+        arguments.extend(handlers.map(|Handler { name, shim }| format!("--runtime-handler={name}={shim}")));
+        Ok(arguments)
+    }
+
+    /// The registry directories as one list of absolute paths.
+    fn registry_path(&self) -> anyhow::Result<PathBuf> {
+        let directories: Result<Vec<_>, _> = self.registry_directories().iter().map(std::path::absolute).collect();
+        Ok(std::env::join_paths(directories.context("--registry-hosts")?).context("--registry-hosts")?.into())
+    }
+
     /// The part of the configuration that depends on the command line.
     fn added(&self) -> anyhow::Result<String> {
-        let directories: Result<Vec<_>, _> = self.registry_directories().iter().map(std::path::absolute).collect();
-        let path = std::env::join_paths(directories.context("--registry-hosts")?).context("--registry-hosts")?;
-        let path = toml_string(path.as_ref())?;
+        let path = toml_string(&self.registry_path()?)?;
         let mut text = format!("\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = {path}\n");
         if self.cgroup_driver == CgroupDriver::Systemd {
             text +=

@@ -29,7 +29,7 @@ pub(crate) use self::{
 };
 use crate::{
     cri, images, multicall,
-    process::POLL,
+    process::{POLL, Process},
     setting::{self, Setting},
     terminal,
 };
@@ -93,34 +93,44 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     setting::apply(&options.set, &mut processes)?;
     let [containerd, others @ ..] = processes;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        let containerd = Supervised::start(containerd);
-        let serve = async {
-            wait_for_socket(&parts.socket).await?;
-            images::import(&parts.socket, &archives)?;
-            images::pool::serve(images::Loaded::under(&options.dir), &parts.folder, &parts.socket)
-        };
-        let mut started = Vec::new();
-        tokio::select! {
-            served = serve => {
-                served?;
-                started.extend(others.map(Supervised::start));
-                tokio::select! { _ = terminate.recv() => {} _ = interrupt.recv() => {} }
-            }
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-        futures::future::join_all(started.into_iter().map(Supervised::stop)).await;
-        // Pods are stopped, as on a machine that shuts down.
-        let socket = parts.socket.clone();
-        if let Err(error) = tokio::task::spawn_blocking(move || cri::remove_pods(&socket)).await? {
-            eprintln!("failed to stop Pods: {error:#}");
-        }
-        containerd.stop().await;
-        // Only after an orderly stop: a node that crashed has not been removed.
-        options.instances_dir.as_ref().map_or(Ok(()), |directory| inventory::deregister(directory, &name))
-    })
+    let prepare = async {
+        images::import(&parts.socket, &archives)?;
+        images::pool::serve(images::Loaded::under(&options.dir), &parts.folder, &parts.socket)
+    };
+    runtime.block_on(supervise(containerd, &parts.socket, prepare, others.into()))?;
+    // Only after an orderly stop: a node that crashed has not been removed.
+    options.instances_dir.as_ref().map_or(Ok(()), |directory| inventory::deregister(directory, &name))
+}
+
+/// Starts containerd, runs `prepare`, and keeps the services running until SIGTERM or SIGINT. Then stops them and the Pods.
+pub(crate) async fn supervise(
+    containerd: Process,
+    socket: &Path,
+    prepare: impl Future<Output = anyhow::Result<()>>,
+    services: Vec<Process>,
+) -> anyhow::Result<()> {
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let containerd = Supervised::start(containerd);
+    let mut started = Vec::new();
+    let serve = async {
+        wait_for_socket(socket).await?;
+        prepare.await?;
+        started.extend(services.into_iter().map(Supervised::start));
+        std::future::pending().await
+    };
+    let served = tokio::select! {
+        failed = serve => failed,
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+    };
+    futures::future::join_all(started.into_iter().map(Supervised::stop)).await;
+    // Pods are stopped, as on a machine that shuts down.
+    let socket = socket.to_owned();
+    if let Err(error) = tokio::task::spawn_blocking(move || cri::remove_pods(&socket)).await? {
+        eprintln!("failed to stop Pods: {error:#}");
+    }
+    containerd.stop().await;
+    served
 }
 
 fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Parts> {
@@ -147,14 +157,7 @@ fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Par
         instance: String::new(),
         cgroup: "/trireme".to_owned(),
         pages: Ipv4Addr::UNSPECIFIED,
-        ports: Ports {
-            stream: 10_011,
-            kubelet: 10_250,
-            kubelet_pages: 10_248,
-            proxy: 10_256,
-            network: 10_261,
-            local_path: 10_262,
-        },
+        ports: Ports::DEFAULT,
         containerd: options.containerd.clone(),
         apparmor: false,
         common: Vec::new(),
@@ -163,7 +166,7 @@ fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Par
         // In a directory that an earlier release generated, the agent has no identity of its own.
         network_client: client(if file("network.kubeconfig".to_owned()).exists() { "network" } else { "proxy" }),
         local_path_client: client("local-path"),
-        serving: Pair { cert: file(format!("{serving}.crt")), key: file(format!("{serving}.key")) },
+        serving: Some(Pair { cert: file(format!("{serving}.crt")), key: file(format!("{serving}.key")) }),
         authority: file("ca.crt".to_owned()),
     })
 }

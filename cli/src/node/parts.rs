@@ -75,8 +75,8 @@ pub(crate) struct Parts {
     pub(crate) network_client: Vec<String>,
     /// How the volume provisioner reaches the API server.
     pub(crate) local_path_client: Vec<String>,
-    /// The certificate that the kubelet serves with.
-    pub(crate) serving: Pair,
+    /// The kubelet's serving certificate. Without one, it requests and renews its certificates itself.
+    pub(crate) serving: Option<Pair>,
     /// The CA of the kubelet's clients.
     pub(crate) authority: PathBuf,
 }
@@ -91,8 +91,20 @@ pub(crate) struct Ports {
     pub(crate) local_path: u16,
 }
 
+impl Ports {
+    /// For a node that has a network namespace to itself.
+    pub(crate) const DEFAULT: Self = Self {
+        stream: 10_011,
+        kubelet: 10_250,
+        kubelet_pages: 10_248,
+        proxy: 10_256,
+        network: 10_261,
+        local_path: 10_262,
+    };
+}
+
 impl Parts {
-    fn service(&self, name: &str, port: u16, arguments: Vec<String>) -> Process {
+    pub(crate) fn service(&self, name: &str, port: u16, arguments: Vec<String>) -> Process {
         Process {
             name: name.to_owned(),
             program: self.programs.join(format!("trireme-{name}")),
@@ -169,13 +181,17 @@ impl Parts {
             format!("--port={}", self.ports.kubelet),
             // Nodes may share a machine; their health is checked at --health-bind-address.
             "--healthz-port=0".to_owned(),
-            format!("--tls-cert-file={}", self.serving.cert.display()),
-            format!("--tls-private-key-file={}", self.serving.key.display()),
             format!("--client-ca-file={}", self.authority.display()),
             "--cluster-dns=10.96.0.10".to_owned(),
             "--cluster-domain=cluster.local".to_owned(),
             format!("--health-bind-address={}:{port}", self.pages),
         ]);
+        arguments.extend(match &self.serving {
+            Some(Pair { cert, key }) => {
+                [format!("--tls-cert-file={}", cert.display()), format!("--tls-private-key-file={}", key.display())]
+            }
+            None => ["--rotate-certificates=true", "--rotate-server-certificates=true"].map(str::to_owned),
+        });
         arguments.extend(has_cloud_controller.then(|| "--cloud-provider=external".to_owned()));
         self.service("kubelet", port, arguments)
     }

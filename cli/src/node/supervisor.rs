@@ -11,7 +11,7 @@ use nix::{
 };
 use tokio::{process::Child, sync::oneshot, task::JoinHandle};
 
-use crate::{process::Process, program};
+use crate::process::Process;
 
 /// The minimum time between two starts of a process.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -60,7 +60,7 @@ async fn supervise(process: Process, mut stopped: oneshot::Receiver<()>) {
 }
 
 fn spawn(process: &Process) -> std::io::Result<Child> {
-    let mut command = tokio::process::Command::from(program::command(&process.program));
+    let mut command = tokio::process::Command::from(process.command());
     command.args(&process.arguments).envs(process.environment.iter().map(|(name, value)| (name, value)));
     command.stdin(Stdio::null()).current_dir("/").spawn()
 }

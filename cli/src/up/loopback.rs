@@ -61,6 +61,11 @@ pub(super) fn write_resolv_conf(plan: &Plan<'_>) -> anyhow::Result<Option<PathBu
     Ok(Some(file))
 }
 
+/// Whether one of the host's name servers is on its loopback interface.
+pub(crate) fn resolves_through_loopback() -> bool {
+    !resolvers(&host_resolv_conf()).is_empty()
+}
+
 fn host_resolv_conf() -> String {
     String::from_utf8_lossy(&fs::read("/etc/resolv.conf").unwrap_or_default()).into_owned()
 }

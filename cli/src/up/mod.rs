@@ -40,9 +40,11 @@ use self::{
     store_identity::StoreIdentity,
 };
 pub(crate) use self::{
+    loopback::resolves_through_loopback,
     node::cleanups,
-    options::{Options, members as store_members},
+    options::{Options, members as store_members, otlp_endpoint},
     place::release_host_network,
+    preflight::{check_node_prerequisites, flags as check_flags},
     services::store_port,
 };
 use crate::{
@@ -71,6 +73,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 
 fn bring_up(options: &Options) -> anyhow::Result<()> {
     let begun = Instant::now();
+    if crate::join::is_joined_node(&options.state_dir) {
+        bail!(
+            "{} holds a joined node, which `trireme agent` runs; use another --state-dir",
+            options.state_dir.display()
+        );
+    }
     let parts = options.parts();
     let database = options.database_url.as_deref().map(database::Choice::parse).transpose()?;
     let existing = State::existing(&options.state_dir);
@@ -122,7 +130,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     let server = plan.server(std::net::Ipv4Addr::LOCALHOST)?;
     crate::pki::admin(&pki, &server)?.write(&state.kubeconfig())?;
     let processes = processes(&plan, &parts, options)?;
-    preflight::flags(&processes, &plan.programs, options)?;
+    preflight::flags(&processes, &plan.programs, &options.set)?;
     remembered::save(&state, options)?;
     prepare_host(&state, &instance, &screen)?;
 
@@ -347,7 +355,10 @@ async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow:
     let (kubelets, others): (Vec<&Process>, Vec<&Process>) =
         processes.iter().partition(|p| service(&p.name) == "kubelet");
     for process in &others {
-        process.start(state)?;
+        // Trireme's services reload a renewed certificate by themselves; NATS needs a signal.
+        if !process.start(state)? && process.name == "nats" {
+            process::reload(state, "nats")?;
+        }
     }
     for runtime in others.iter().filter(|p| service(&p.name) == "containerd") {
         ready::wait(runtime, &others, state, TIMEOUT).await?;

@@ -82,7 +82,7 @@ impl<'a> Node<'a> {
             proxy_client: self.plan.client(&Identity::proxy(), host)?,
             network_client: self.plan.client(&Identity::network(), host)?,
             local_path_client: self.plan.client(&Identity::local_path(), host)?,
-            serving: pki.issue(&Identity::kubelet_server(&name, &[address.to_string()]))?,
+            serving: Some(pki.issue(&Identity::kubelet_server(&name, &[address.to_string()]))?),
             authority: pki.authority_file(AuthorityName::Cluster),
             name,
             address,

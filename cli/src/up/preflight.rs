@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::Path, process::Stdio};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 
 use super::options::{Options, Part};
 use crate::{
@@ -10,6 +10,7 @@ use crate::{
     node::features,
     process::{self, Process},
     program,
+    setting::Setting,
     state::{Instance, State},
 };
 
@@ -39,12 +40,21 @@ pub(crate) fn check(parts: &BTreeSet<Part>, nodes: usize) -> anyhow::Result<()> 
     if nodes == 0 || !on_node(parts) {
         return Ok(());
     }
+    check_host(parts).map_err(|error| anyhow!("{error}\nUse --nodes 0 to start only the control plane."))
+}
+
+/// Checks that this host can run a whole node.
+pub(crate) fn check_node_prerequisites() -> anyhow::Result<()> {
+    check_host(&ON_NODE.iter().copied().collect())
+}
+
+fn check_host(parts: &BTreeSet<Part>) -> anyhow::Result<()> {
     let mut missing = missing(parts, |name| program::find(name).is_some(), features::cni_directory().is_some());
     if !host::is_root() {
         missing.insert(0, "a node needs root privileges; run this command with sudo".to_owned());
     }
     if !missing.is_empty() {
-        bail!("cannot start nodes:\n  - {}\nUse --nodes 0 to start only the control plane.", missing.join("\n  - "));
+        bail!("cannot start nodes:\n  - {}", missing.join("\n  - "));
     }
     Ok(())
 }
@@ -100,13 +110,13 @@ pub(crate) fn store(parts: &BTreeSet<Part>, options: &Options, state: Option<&St
 ///
 /// # Errors
 /// One line, or the service's output.
-pub(crate) fn flags(processes: &[Process], programs: &Path, options: &Options) -> anyhow::Result<()> {
+pub(crate) fn flags(processes: &[Process], programs: &Path, settings: &[Setting]) -> anyhow::Result<()> {
     for process in processes.iter().filter(|process| process.program.starts_with(programs)) {
         let name = &process.name;
         if !process.program.is_file() {
             bail!("{} is not built: run `cargo xtask build`", process.program.display());
         }
-        if !options.set.iter().any(|set| set.service == process::service(name)) {
+        if !settings.iter().any(|set| set.service == process::service(name)) {
             continue;
         }
         let read =
@@ -166,7 +176,7 @@ mod tests {
             ready: Ready::Tcp(1),
         };
         let check = |flag: &str, line: &[&str]| {
-            flags(&[process(flag)], folder.path(), &options(line)).map_err(|error| error.to_string())
+            flags(&[process(flag)], folder.path(), &options(line).set).map_err(|error| error.to_string())
         };
         assert!(check("--a=1", &[]).unwrap_err().contains("cargo xtask build"));
         fs::write(&program, "#!/bin/sh\n[ \"$1 $2\" = '--a=1 --help' ] && exit\necho \"no $1\" >&2\nexit 2\n").unwrap();

@@ -32,6 +32,7 @@ spec:
             - --service-account-key-file=/trireme/pki/sa.pub
             - --service-account-signing-key-file=/trireme/pki/sa.key
             - --authorization-mode=Node,RBAC
+            - --enable-bootstrap-token-auth
             - --kubelet-client-certificate=/trireme/pki/apiserver-kubelet-client.crt
             - --kubelet-client-key=/trireme/pki/apiserver-kubelet-client.key
             - --kubelet-certificate-authority=/trireme/pki/ca.crt

@@ -126,6 +126,8 @@ pub struct Config {
     pub(crate) pods_per_core: Option<i64>,
     pub(crate) oom_score_adj: i32,
     pub(crate) max_open_files: Option<u64>,
+    pub(crate) rotate_certificates: bool,
+    pub(crate) rotate_server_certificates: bool,
     pub(crate) fail_swap_on: bool,
     pub(crate) fail_cgroup_v1: bool,
     /// The fields of the file that have no effect, to be logged once logging is set up.
@@ -151,6 +153,9 @@ impl Config {
         if cert.is_some() != key.is_some() {
             return Err(Error::Config("--tls-cert-file and --tls-private-key-file must be set together".into()));
         }
+        // As upstream, a configured certificate takes precedence.
+        let rotate_server_certificates =
+            flags.rotate_server_certificates.unwrap_or(file.server_tls_bootstrap) && cert.is_none();
         let status_frequency = duration("nodeStatusUpdateFrequency", file.node_status_update_frequency.as_deref())?;
         let driver = flags.cgroup_driver.or(file.cgroup_driver).map(|name| cgroup::driver(&name)).transpose()?;
         let bytes = |text: String| Quantity::parse(&text).map(|quantity| quantity.value());
@@ -253,6 +258,8 @@ impl Config {
             pods_per_core: Some(file.pods_per_core).filter(|pods| *pods > 0),
             oom_score_adj,
             max_open_files: Some(file.max_open_files).filter(|files| *files > 0),
+            rotate_certificates: flags.rotate_certificates.unwrap_or(file.rotate_certificates),
+            rotate_server_certificates,
             fail_swap_on: file.fail_swap_on,
             fail_cgroup_v1: file.fail_cgroup_v1,
             warnings: file.warnings,

@@ -19,7 +19,7 @@
 pub mod admission;
 pub mod api;
 mod blocking;
-mod bootstrap;
+mod certificates;
 pub mod cgroup;
 pub mod config;
 pub mod cri;
@@ -29,6 +29,7 @@ pub mod error;
 mod eviction;
 mod gc;
 pub mod host;
+mod log_rotation;
 pub mod manager;
 pub mod mirror;
 pub mod node;
@@ -37,7 +38,6 @@ pub mod pleg;
 pub mod pod;
 pub mod pressure;
 pub mod probe;
-mod rotation;
 pub mod server;
 pub mod sources;
 pub mod stats;
@@ -91,7 +91,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     }
 
     let tasks = Tasks::from(context.tasks.clone());
-    let Some(joined) = context.shutdown.run_until_cancelled(bootstrap::join(&config, &tasks)).await else {
+    let Some(joined) = context.shutdown.run_until_cancelled(certificates::bootstrap(&config)).await else {
         return Ok(());
     };
     joined?;
@@ -104,6 +104,9 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let driver = driver(&config, &cri).await;
     config.cgroup_driver = Some(driver);
     let machine = node::discover(&config)?;
+    if let Some(client) = &client {
+        certificates::start_rotation(&mut config, &machine.ips, client, &tasks)?;
+    }
     let cgroups = Cgroups::with_policy(&config.cgroup_root, driver, config.cgroups.clone())?;
     let (network_tx, network) = watch::channel(node::runtime::Condition::default().network);
     let (runtime_tx, runtime) = watch::channel(node::runtime::Condition::default());
@@ -202,7 +205,7 @@ fn connect(config: &Config) -> Result<Option<Client>> {
     }
     let invalid = |error: trireme_client::Error| Error::Config(error.to_string());
     let client = trireme_client::Config::from_args(&config.client, "kubelet").map_err(invalid)?;
-    Client::new(client).map(Some).map_err(invalid)
+    Client::new(certificates::use_rotated(config, client)?).map(Some).map_err(invalid)
 }
 
 /// The runtime's cgroup driver if it reports one, else the configured one, else cgroupfs.
@@ -263,7 +266,7 @@ fn start_pods(
     spawn("relist", Box::pin(pleg::relist(host.cri.clone(), changed.clone(), relist_tx)));
     spawn("container events", Box::pin(pleg::listen(host.cri.clone(), changed, runtime)));
     let rotation =
-        rotation::keep(host.cri.clone(), config.log_max_bytes, config.log_max_files, config.log_rotation_period);
+        log_rotation::keep(host.cri.clone(), config.log_max_bytes, config.log_max_files, config.log_rotation_period);
     spawn("log rotation", Box::pin(rotation));
     let manager = pods.clone();
     spawn(

@@ -62,6 +62,9 @@ pub(super) struct File {
     pub(super) kube_api_burst: Option<u32>,
     pub(super) oom_score_adj: Option<i32>,
     pub(super) max_open_files: u64,
+    pub(super) rotate_certificates: bool,
+    #[serde(rename = "serverTLSBootstrap")]
+    pub(super) server_tls_bootstrap: bool,
     pub(super) fail_swap_on: bool,
     pub(super) fail_cgroup_v1: bool,
     #[serde(skip)]

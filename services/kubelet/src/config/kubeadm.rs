@@ -77,6 +77,6 @@ fn kubeadms_flags_and_file_are_accepted() {
     assert_eq!(config.bootstrap_kubeconfig.as_deref(), Some(Path::new("/etc/kubernetes/bootstrap-kubelet.conf")));
     assert_eq!(config.client_ca.as_deref(), Some(Path::new("/etc/kubernetes/pki/ca.crt")));
     assert_eq!(config.manifests.as_deref(), Some(Path::new("/etc/kubernetes/manifests")));
-    assert_eq!(config.warnings, ["rotateCertificates has no effect: the client certificate is not renewed"]);
+    assert!(config.rotate_certificates && config.warnings.is_empty(), "{:?}", config.warnings);
     assert_eq!((config.cluster_dns, config.taints.len()), (vec!["10.96.0.10".to_owned()], 1));
 }

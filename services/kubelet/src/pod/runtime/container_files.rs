@@ -3,9 +3,9 @@
 //! They are removed with the container. Otherwise a Pod that keeps restarting would fill the disk.
 
 use crate::cri::state::ContainerState;
+use crate::log_rotation;
 use crate::pod::spec::termination;
 use crate::pod::view;
-use crate::rotation;
 use k8s_openapi::api::core::v1::Pod;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,7 @@ pub(in crate::pod) fn of_container(places: &Places<'_>, pod: &Pod, run: &Contain
     let mut files = Vec::new();
     files.extend(places.links.map(|links| link(links, pod, &run.name, &run.id)));
     if log.starts_with(places.logs) {
-        files.extend(rotation::set_aside(log));
+        files.extend(log_rotation::set_aside(log));
         files.push(log.to_owned());
     }
     files.extend(termination::file(places.pod, run));

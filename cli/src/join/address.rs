@@ -1,0 +1,70 @@
+//! The addresses at which the API server and a joining machine reach each other.
+
+use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _, UdpSocket};
+
+use anyhow::Context as _;
+use http::Uri;
+
+const API_PORT: u16 = 6443;
+
+/// Parses `HOST[:PORT]` or an https URL. Without a scheme, the port defaults to 6443.
+pub(super) fn server(text: &str) -> Result<Uri, String> {
+    let invalid = || "expected HOST, HOST:PORT or https://HOST[:PORT]".to_owned();
+    let url: Uri = text.parse().map_err(|_| invalid())?;
+    let is_plain = matches!(url.path(), "" | "/") && url.query().is_none() && !text.contains('@');
+    let host = url.host().filter(|host| is_plain && !host.is_empty()).ok_or_else(invalid)?;
+    let port = match url.scheme_str() {
+        None => url.port_u16().unwrap_or(API_PORT),
+        Some("https") => url.port_u16().unwrap_or(443),
+        Some(_) => return Err(invalid()),
+    };
+    format!("https://{host}:{port}").parse().map_err(|_| invalid())
+}
+
+/// `HOST:PORT`.
+pub(super) fn authority(server: &Uri) -> &str {
+    server.authority().map_or("", |authority| authority.as_str())
+}
+
+pub(super) fn resolve(server: &Uri) -> anyhow::Result<Ipv4Addr> {
+    let name = authority(server);
+    let mut addresses = name.to_socket_addrs().with_context(|| format!("failed to resolve {name}"))?;
+    addresses.find_map(|address| ipv4(address.ip())).with_context(|| format!("{name} has no IPv4 address"))
+}
+
+/// The address that this machine sends from to reach `destination`. Nothing is sent.
+pub(super) fn source_towards(destination: Ipv4Addr) -> Option<Ipv4Addr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect((destination, API_PORT)).ok()?;
+    ipv4(socket.local_addr().ok()?.ip())
+}
+
+pub(super) fn is_local(address: Ipv4Addr) -> bool {
+    UdpSocket::bind((address, 0)).is_ok()
+}
+
+fn ipv4(address: IpAddr) -> Option<Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_a_host_with_an_optional_port_and_scheme() {
+        for (text, expected) in [
+            ("192.0.2.1", "192.0.2.1:6443"),
+            ("api.example:7443", "api.example:7443"),
+            ("https://api.example/", "api.example:443"),
+        ] {
+            assert_eq!(authority(&server(text).unwrap()), expected);
+        }
+        for text in ["", "http://a:1", "https://a/path", "https://user:password@a", "a b"] {
+            assert!(server(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! `trireme agent`: runs a joined node's processes, restarts those that exit, and renews their certificates.
+
+use std::{
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, anyhow, ensure};
+use clap::Parser as _;
+use trireme_certificates::Certificate;
+use trireme_client::{Client, Config};
+use trireme_pki::Identity;
+
+use super::settings::{NodeSettings, STATE_DIR};
+use crate::{
+    down, images, lock, multicall,
+    node::{self, Containerd, Parts, Ports},
+    process::{self, HIGH_PRIORITY, POLL, Process},
+    setting::{self, Setting},
+    shell,
+    state::State,
+    up,
+};
+
+/// The real name servers of a host whose /etc/resolv.conf names systemd-resolved, which Pods cannot reach.
+const RESOLVED_CONF: &str = "/run/systemd/resolve/resolv.conf";
+const DNS_PORT: u16 = 10_053;
+const DNS_HEALTH_PORT: u16 = 9153;
+
+/// The command line.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The directory that `trireme join` prepared.
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
+    state_dir: PathBuf,
+}
+
+/// The options of `join` that configure the node's processes.
+#[derive(clap::Parser)]
+pub(super) struct Flags {
+    /// OTLP/gRPC endpoint for traces, such as `http://192.0.2.1:4317`.
+    #[arg(long, value_name = "URL", value_parser = up::otlp_endpoint)]
+    otlp: Option<String>,
+    /// Directory of image archives (*.tar) to import at each start, in addition to the built-in images.
+    #[arg(long, value_name = "DIR")]
+    images: Option<PathBuf>,
+    #[command(flatten)]
+    containerd: Containerd,
+    /// Set a flag of a service, such as kubelet.max-pods=50. Repeatable.
+    #[arg(long, value_name = "SERVICE.FLAG=VALUE")]
+    set: Vec<Setting>,
+}
+
+impl Flags {
+    /// The arguments that reproduce these options in any working directory.
+    pub(super) fn to_arguments(&self) -> anyhow::Result<Vec<String>> {
+        let mut arguments = self.containerd.to_arguments()?;
+        arguments.extend(self.otlp.iter().map(|url| format!("--otlp={url}")));
+        if let Some(directory) = &self.images {
+            arguments.push(format!("--images={}", std::path::absolute(directory).context("--images")?.display()));
+        }
+        arguments.extend(self.set.iter().map(|set| format!("--set={}.{}={}", set.service, set.flag, set.value)));
+        Ok(arguments)
+    }
+
+    fn of(settings: &NodeSettings) -> anyhow::Result<Self> {
+        let line = std::iter::once("agent").chain(settings.flags.iter().map(String::as_str));
+        Self::try_parse_from(line).map_err(|error| anyhow!("invalid flags in node.json: {error}"))
+    }
+}
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    up::check_node_prerequisites()?;
+    serve(&State::existing(&options.state_dir).with_context(|| not_joined(&options.state_dir))?)
+}
+
+fn not_joined(directory: &Path) -> String {
+    format!("{} holds no joined node; run the command that `trireme token create` prints", directory.display())
+}
+
+/// The command that runs this node.
+pub(super) fn command(state: &State) -> String {
+    format!("trireme agent --state-dir {}", shell::quoted(state.root()))
+}
+
+/// Rejects options with which the node could not start.
+pub(super) fn check(state: &State, settings: &NodeSettings) -> anyhow::Result<()> {
+    let flags = Flags::of(settings)?;
+    images::archives(flags.images.as_deref())?;
+    let parts = parts(state, settings, &flags)?;
+    up::check_flags(&services(&parts, state, settings, &flags)?, &parts.programs, &flags.set)
+}
+
+/// Runs the node until SIGTERM or SIGINT. Then stops its Pods and reverts its changes to the host.
+pub(super) fn serve(state: &State) -> anyhow::Result<()> {
+    let settings = NodeSettings::read(state)?.with_context(|| not_joined(state.root()))?;
+    let _lock = lock::try_take(state.root())?.context("this node is already running")?;
+    let node_certificate = settings.node_certificate();
+    ensure!(node_certificate.is_valid(), "the node's certificate has expired; join again with a new token");
+    let flags = Flags::of(&settings)?;
+    let archives = images::archives(flags.images.as_deref())?;
+    let parts = parts(state, &settings, &flags)?;
+    // An agent that was killed has left its processes behind, with their ports.
+    if !process::started_from(state.root())?.is_empty() {
+        down::stop_joined_node(state)?;
+    }
+    let services = services(&parts, state, &settings, &flags)?.into_iter().map(|p| p.marked(state)).collect();
+    let containerd = parts.containerd()?.marked(state);
+
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let served = runtime.block_on(async {
+        let _logging = trireme_telemetry::init(trireme_telemetry::Settings::new("agent"))?;
+        let client = Client::new(Config::from_kubeconfig(settings.write_kubeconfig(state, &node_certificate)?, None)?)?;
+        let certificates: Vec<_> = agents(&settings).into_iter().map(|identity| certificate(state, identity)).collect();
+        for certificate in &certificates {
+            tokio::spawn(certificate.clone().keep_renewed(client.clone()));
+        }
+        let prepare = async {
+            images::import(&parts.socket, &archives)?;
+            while !certificates.iter().all(Certificate::is_valid) {
+                tokio::time::sleep(POLL).await;
+            }
+            Ok(())
+        };
+        node::supervise(containerd, &parts.socket, prepare, services).await
+    });
+    drop(runtime);
+    served.and(down::stop_joined_node(state))
+}
+
+/// The services whose certificates the agent requests with the node's own.
+fn agents(settings: &NodeSettings) -> Vec<Identity> {
+    let all = Identity::node_agents().into_iter();
+    all.filter(|identity| settings.cluster.node_dns || *identity != Identity::dns()).collect()
+}
+
+fn certificate(state: &State, identity: Identity) -> Certificate {
+    Certificate { file: state.pki().join(format!("{}.pem", identity.file)), identity }
+}
+
+/// How a service reaches the API server.
+fn client_flags(state: &State, settings: &NodeSettings, certificate: &Certificate) -> anyhow::Result<Vec<String>> {
+    let mut flags = vec![format!("--kubeconfig={}", settings.write_kubeconfig(state, certificate)?.display())];
+    flags.extend(settings.cluster.resources_endpoint.iter().map(|url| format!("--resources-endpoint={url}")));
+    Ok(flags)
+}
+
+fn parts(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow::Result<Parts> {
+    let client = |identity| client_flags(state, settings, &certificate(state, identity));
+    Ok(Parts {
+        name: settings.name.clone(),
+        address: settings.address,
+        folder: state.node(1),
+        kubelet_dir: settings.kubelet_dir.clone(),
+        socket: state.run().join("containerd-1.sock"),
+        programs: multicall::link(state.root())?,
+        instance: state.id(),
+        cgroup: format!("/trireme-{}-n1", state.id()),
+        pages: Ipv4Addr::LOCALHOST,
+        ports: Ports::DEFAULT,
+        containerd: flags.containerd.clone(),
+        apparmor: true,
+        common: flags.otlp.iter().map(|url| format!("--otlp-endpoint={url}")).collect(),
+        kubelet_client: client_flags(state, settings, &settings.node_certificate())?,
+        proxy_client: client(Identity::proxy())?,
+        network_client: client(Identity::network())?,
+        local_path_client: client(Identity::local_path())?,
+        serving: None,
+        authority: settings.write_authority(state)?,
+    })
+}
+
+/// Every process but containerd.
+fn services(parts: &Parts, state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow::Result<Vec<Process>> {
+    let cluster = &settings.cluster;
+    let mut kubelet = parts.kubelet(false);
+    kubelet.niceness = HIGH_PRIORITY;
+    if up::resolves_through_loopback() && Path::new(RESOLVED_CONF).exists() {
+        kubelet.arguments.push(format!("--resolv-conf={RESOLVED_CONF}"));
+    }
+    let mut processes = vec![parts.network(), kubelet, parts.proxy(), parts.local_path()];
+    if cluster.node_dns {
+        let mut arguments = client_flags(state, settings, &certificate(state, Identity::dns()))?;
+        arguments.extend([
+            format!("--hostname-override={}", settings.name),
+            format!("--bind-address={}", settings.address),
+            format!("--port={DNS_PORT}"),
+            format!("--cluster-dns={}", cluster.cluster_dns),
+            format!("--health-bind-address={}:{DNS_HEALTH_PORT}", parts.pages),
+        ]);
+        processes.push(parts.service("dns", DNS_HEALTH_PORT, arguments));
+    }
+    let set = |service: &str, flag: &str, value: String| Setting { service: service.into(), flag: flag.into(), value };
+    let of_cluster = [
+        set("network", "cluster-cidr", cluster.pod_cidr.clone()),
+        set("proxy", "cluster-cidr", cluster.pod_cidr.clone()),
+        set("kubelet", "cluster-dns", cluster.cluster_dns.to_string()),
+    ];
+    setting::apply(&of_cluster, &mut processes)?;
+    setting::apply(&flags.set, &mut processes)?;
+    Ok(processes)
+}

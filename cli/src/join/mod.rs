@@ -1,0 +1,158 @@
+//! `trireme join`: makes this machine a node of a cluster that runs elsewhere.
+//!
+//! [`tokens`] prepares the cluster and prints the command. `join` verifies the cluster ([`discovery`]), exchanges the token for
+//! a node certificate, stores the [`settings`], and starts the [`agent`], as a systemd [`service`] where possible. The token is
+//! not stored.
+
+mod address;
+pub(crate) mod agent;
+mod ca_hash;
+mod discovery;
+mod prepare;
+mod service;
+mod settings;
+mod token;
+pub(crate) mod tokens;
+
+use std::{
+    net::Ipv4Addr,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, bail, ensure};
+use http::Uri;
+use k8s_openapi::api::core::v1::Node;
+use trireme_client::Client;
+
+pub(crate) use self::settings::is_joined_node;
+use self::{
+    ca_hash::CaHash,
+    discovery::Cluster,
+    settings::{NodeSettings, STATE_DIR},
+    token::Token,
+};
+use crate::{admin, lock, process::POLL, state::State, terminal, up};
+
+/// How long the controllers may take to approve and sign the node's certificate.
+const SIGNING_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The command line.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Address of the API server.
+    #[arg(value_name = "HOST[:PORT]", value_parser = address::server)]
+    server: Uri,
+    /// Token from `trireme token create`.
+    // Parsed later, because clap would print a value that it rejects.
+    #[arg(long, env = "TRIREME_TOKEN", hide_env_values = true)]
+    token: String,
+    /// Hash of the cluster's CA, from `trireme token create`.
+    #[arg(long, value_name = "sha256:HEX")]
+    ca_hash: CaHash,
+    /// Name of the node [default: the previous name, else the hostname].
+    #[arg(long, value_name = "NAME")]
+    node_name: Option<String>,
+    /// Address at which the cluster reaches this machine [default: the one from which it reaches the API server].
+    #[arg(long, value_name = "IP")]
+    node_ip: Option<Ipv4Addr>,
+    /// Directory for the node's certificates, images and volumes.
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
+    state_dir: PathBuf,
+    /// The kubelet's root directory. CSI drivers expect /var/lib/kubelet [default: in the state directory].
+    #[arg(long, value_name = "DIR")]
+    kubelet_dir: Option<PathBuf>,
+    /// Run the node in this terminal, not as a systemd service. This is the default without systemd.
+    #[arg(long)]
+    foreground: bool,
+    #[command(flatten)]
+    flags: agent::Flags,
+}
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let token: Token = options.token.parse()?;
+    up::check_node_prerequisites()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let cluster = runtime.block_on(discovery::discover(&options.server, &token, &options.ca_hash))?;
+    let state = State::open(&options.state_dir)?;
+    let as_service = !options.foreground && service::is_available();
+    let settings = node_settings(options, &state, &cluster)?;
+    agent::check(&state, &settings)?;
+    if as_service {
+        service::stop(&state)?;
+    }
+    let lock = lock::try_take(state.root())?.context("this node is running; stop it before joining again")?;
+    runtime.block_on(async {
+        let is_new = NodeSettings::read(&state)?.is_none_or(|previous| previous.name != settings.name);
+        let name = &settings.name;
+        ensure!(
+            !is_new || cluster.client.api::<Node>().get_opt(name).await?.is_none(),
+            "the cluster already has a node named {name}; use --node-name, or `kubectl delete node {name}` if that machine is gone"
+        );
+        let issued = settings.node_certificate().obtain(&cluster.client, SIGNING_TIMEOUT).await;
+        issued.context("failed to get the node's certificate; check that the controllers are running")
+    })?;
+    settings.write(&state)?;
+    drop(lock);
+
+    let NodeSettings { name, address, .. } = &settings;
+    if !as_service {
+        terminal::line(format_args!(
+            "Joined as {name} ({address}). To run it again later: {}",
+            agent::command(&state)
+        ))?;
+        drop(runtime);
+        return agent::serve(&state);
+    }
+    service::start(&state)?;
+    runtime.block_on(wait_until_ready(&cluster.client, name))?;
+    terminal::line(format_args!("Joined as {name} ({address}). It runs as {}, and starts at boot.", service::UNIT))
+}
+
+fn node_settings(options: &Options, state: &State, cluster: &Cluster) -> anyhow::Result<NodeSettings> {
+    let root = state.root().display();
+    ensure!(state.instance()?.is_none(), "{root} holds a cluster of `trireme up`; use another --state-dir");
+    let previous = NodeSettings::read(state)?;
+    if let Some(previous) = &previous {
+        let is_same_cluster = CaHash::of(previous.authority.as_bytes())? == options.ca_hash;
+        ensure!(is_same_cluster, "{root} holds a node of another cluster; stop it and delete that directory first");
+    }
+    let (previous_name, previous_dir) = previous.map(|previous| (previous.name, previous.kubelet_dir)).unzip();
+    let name = trireme_service::node_name(options.node_name.as_deref().or(previous_name.as_deref()))?;
+    if let Some(problem) = trireme_machinery::names::is_dns1123_subdomain(&name).first() {
+        bail!("invalid node name {name:?}; choose one with --node-name: {problem}");
+    }
+    ensure!(!matches!(name.split('.').next(), Some("localhost" | "kubernetes")), "{name} is reserved; use --node-name");
+    let address = match options.node_ip {
+        Some(address) => address,
+        None => address::source_towards(address::resolve(&options.server)?).context("no route to the API server")?,
+    };
+    ensure!(address::is_local(address), "--node-ip {address} is not an address of this machine");
+    ensure!(!address.is_loopback() && !address.is_unspecified(), "the cluster cannot reach {address}; use --node-ip");
+    let kubelet_dir = options.kubelet_dir.clone().or(previous_dir).unwrap_or_else(|| state.node(1).join("kubelet"));
+    Ok(NodeSettings {
+        version: settings::VERSION,
+        name,
+        address,
+        server: format!("https://{}", address::authority(&options.server)),
+        authority: cluster.authority.clone(),
+        cluster: cluster.settings.clone(),
+        kubelet_dir: std::path::absolute(kubelet_dir).context("--kubelet-dir")?,
+        flags: options.flags.to_arguments()?,
+    })
+}
+
+async fn wait_until_ready(client: &Client, name: &str) -> anyhow::Result<()> {
+    let deadline = Instant::now() + READY_TIMEOUT;
+    loop {
+        let check = async { admin::condition(&client.get_json(&format!("/api/v1/nodes/{name}")).await?, "Ready") };
+        match check.await {
+            Ok(()) => return Ok(()),
+            Err(error) if Instant::now() >= deadline => {
+                bail!("{name} has joined but is not ready: {error:#}\nSee `journalctl -u {}`.", service::UNIT)
+            }
+            Err(_) => tokio::time::sleep(POLL * 10).await,
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Prepares a cluster for joining machines: RBAC, the published CA and settings, and the gateway of `trireme up`.
+
+use std::net::Ipv4Addr;
+
+use anyhow::{Context as _, anyhow, ensure};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::{Method, Uri};
+use serde_json::{Value, json};
+use trireme_diagnosis::Outcome;
+use trireme_network::overlay::GATEWAY_LABEL;
+use trireme_pki::Identity;
+
+use super::{
+    address,
+    settings::{CONFIG_KEY, CONFIG_MAP, ClusterSettings},
+};
+use crate::{
+    access::{Api, Content},
+    manifests,
+    state::State,
+};
+
+const RBAC: &[u8] = include_bytes!("rbac.yaml");
+const DEFAULT_POD_CIDR: &str = "10.244.0.0/16";
+
+/// What the user specified. Whatever is missing is kept from the previous token, or discovered.
+pub(super) struct Overrides {
+    pub(super) pod_cidr: Option<String>,
+    pub(super) resources_endpoint: Option<String>,
+}
+
+/// Applies everything but the token, and returns the cluster's CA. `local` is the state directory of a cluster on this host.
+pub(super) async fn cluster(
+    api: &Api,
+    server: &Uri,
+    local: Option<&State>,
+    mut overrides: Overrides,
+) -> anyhow::Result<String> {
+    let root_ca = get(api, "/api/v1/namespaces/kube-public/configmaps/kube-root-ca.crt").await?;
+    let authority = root_ca.as_ref().and_then(|map| map["data"]["ca.crt"].as_str());
+    let authority =
+        authority.context("the cluster has not published its CA; check that the controllers are running")?;
+    if let Some(state) = local {
+        mark_gateway(api, state, address::resolve(server)?).await?;
+        let port = state.ports()?.get("resources").copied();
+        let endpoint = server.host().zip(port).map(|(host, port)| format!("https://{host}:{port}"));
+        overrides.resources_endpoint = overrides.resources_endpoint.or(endpoint);
+    }
+    let settings = settings(api, overrides).await?;
+
+    for mut object in manifests::parse("rbac.yaml", RBAC)? {
+        if let Some(agents) = object.pointer_mut("/rules/1/resourceNames").and_then(Value::as_array_mut)
+            && settings.node_dns
+            && agents.contains(&json!(Identity::proxy().common_name))
+        {
+            agents.push(json!(Identity::dns().common_name));
+        }
+        apply(api, &object).await?;
+    }
+    let cluster = json!({"server": server.to_string(), "certificate-authority-data": STANDARD.encode(authority)});
+    let kubeconfig = json!({"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": cluster}]});
+    apply(api, &config_map("kube-public", "cluster-info", "kubeconfig", &kubeconfig)).await?;
+    apply(api, &config_map("kube-system", CONFIG_MAP, CONFIG_KEY, &serde_json::to_value(settings)?)).await?;
+    Ok(authority.to_owned())
+}
+
+/// The nodes, the DNS and the API endpoint of `trireme up` are on a private bridge, which others reach through node-1.
+async fn mark_gateway(api: &Api, state: &State, address: Ipv4Addr) -> anyhow::Result<()> {
+    let instance = state.instance()?.context("the state directory holds no cluster")?;
+    ensure!(
+        instance.nodes.get(&1) == Some(&true),
+        "other machines can join only a cluster whose node-1 uses the host's network: the first one on a host, with at least \
+         one node"
+    );
+    let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: address}}});
+    let content = Content { kind: "application/merge-patch+json", body: patch.to_string().into_bytes() };
+    let reply = api.call(Method::PATCH, "/api/v1/nodes/node-1", "application/json", Some(content)).await;
+    reply.map(drop).map_err(|outcome| anyhow!("failed to label node-1: {outcome}"))
+}
+
+async fn settings(api: &Api, overrides: Overrides) -> anyhow::Result<ClusterSettings> {
+    let previous = get(api, &format!("/api/v1/namespaces/kube-system/configmaps/{CONFIG_MAP}")).await?;
+    let previous = previous.and_then(|map| serde_json::from_str(map["data"][CONFIG_KEY].as_str()?).ok());
+    let mut settings = match previous {
+        Some(previous) => previous,
+        None => discover(api).await?,
+    };
+    settings.pod_cidr = overrides.pod_cidr.unwrap_or(settings.pod_cidr);
+    settings.resources_endpoint = overrides.resources_endpoint.or(settings.resources_endpoint);
+    Ok(settings)
+}
+
+async fn discover(api: &Api) -> anyhow::Result<ClusterSettings> {
+    let cluster_ip = async |namespace: &str, name: &str| {
+        let service = get(api, &format!("/api/v1/namespaces/{namespace}/services/{name}")).await?;
+        anyhow::Ok(service.and_then(|service| service["spec"]["clusterIP"].as_str()?.parse::<Ipv4Addr>().ok()))
+    };
+    let dns = cluster_ip("kube-system", "kube-dns").await?;
+    let first = cluster_ip("default", "kubernetes").await?.context("the Service kubernetes has no IPv4 address")?;
+    Ok(ClusterSettings {
+        pod_cidr: DEFAULT_POD_CIDR.to_owned(),
+        // By convention, the tenth address of the Service range.
+        cluster_dns: dns.unwrap_or_else(|| Ipv4Addr::from(u32::from(first).saturating_add(9))),
+        node_dns: dns.is_none(),
+        resources_endpoint: None,
+    })
+}
+
+fn config_map(namespace: &str, name: &str, key: &str, value: &Value) -> Value {
+    let metadata = json!({"namespace": namespace, "name": name});
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {key: format!("{value:#}\n")}})
+}
+
+async fn get(api: &Api, path: &str) -> anyhow::Result<Option<Value>> {
+    match api.get(path).await {
+        Ok(reply) => Ok(Some(reply.body)),
+        Err(Outcome::Refused(status)) if status.code == 404 => Ok(None),
+        Err(outcome) => Err(anyhow!("failed to read {path}: {outcome}")),
+    }
+}
+
+/// Applies an object of a kind whose plural ends in a plain `s`.
+pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<()> {
+    let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
+    let (version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
+    let group = if version == "v1" { "api" } else { "apis" };
+    let scope = match text("/metadata/namespace") {
+        "" => String::new(),
+        namespace => format!("/namespaces/{namespace}"),
+    };
+    let path = format!("/{group}/{version}{scope}/{}s/{name}?fieldManager=trireme&force=true", kind.to_lowercase());
+    let content = Content { kind: "application/apply-patch+yaml", body: object.to_string().into_bytes() };
+    let reply = api.call(Method::PATCH, &path, "application/json", Some(content)).await;
+    reply.map(drop).map_err(|outcome| anyhow!("failed to apply {kind} {name}: {outcome}"))
+}

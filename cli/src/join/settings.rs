@@ -1,0 +1,102 @@
+//! What a joined node needs to know: the cluster's part, which a ConfigMap publishes, and its own, which it stores.
+
+use std::{
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+use trireme_certificates::Certificate;
+use trireme_pki::Identity;
+
+use crate::state::{self, State};
+
+/// The ConfigMap in `kube-system` with the [`ClusterSettings`], and their key.
+pub(super) const CONFIG_MAP: &str = "trireme-nodes";
+pub(super) const CONFIG_KEY: &str = "settings.json";
+/// The default state directory of a joined node.
+pub(super) const STATE_DIR: &str = "/var/lib/trireme-node";
+/// The name that nodes verify. Every API server's certificate has it, at whichever address the server is reached.
+pub(super) const SERVER_NAME: &str = "kubernetes.default.svc";
+pub(super) const VERSION: u32 = 1;
+
+/// The settings that all joined nodes share.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ClusterSettings {
+    pub(super) pod_cidr: String,
+    pub(super) cluster_dns: Ipv4Addr,
+    /// Whether each node runs a DNS server, because the control plane has none.
+    pub(super) node_dns: bool,
+    /// The API server's gRPC endpoint. Without it nodes use REST, whose watch events carry no trace context.
+    pub(super) resources_endpoint: Option<String>,
+}
+
+/// The contents of `node.json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct NodeSettings {
+    pub(super) version: u32,
+    pub(super) name: String,
+    pub(super) address: Ipv4Addr,
+    pub(super) server: String,
+    /// The cluster's CA, as PEM.
+    pub(super) authority: String,
+    pub(super) cluster: ClusterSettings,
+    pub(super) kubelet_dir: PathBuf,
+    /// The [`super::agent::Flags`] that `join` was given.
+    pub(super) flags: Vec<String>,
+}
+
+impl NodeSettings {
+    pub(super) fn read(state: &State) -> anyhow::Result<Option<Self>> {
+        let settings: Option<Self> = state::read_json(&file(state))?;
+        let newer = settings.as_ref().is_some_and(|settings| settings.version > VERSION);
+        anyhow::ensure!(!newer, "{} was written by a newer version of Trireme", file(state).display());
+        Ok(settings)
+    }
+
+    pub(super) fn write(&self, state: &State) -> anyhow::Result<()> {
+        state::write_json(&file(state), self)
+    }
+
+    /// The node's client certificate, in the file that its kubelet renews.
+    pub(super) fn node_certificate(&self) -> Certificate {
+        let file = self.kubelet_dir.join("pki/kubelet-client-current.pem");
+        Certificate { identity: Identity::kubelet(&self.name), file }
+    }
+
+    /// Writes a kubeconfig that refers to the certificate's file, and returns its path.
+    pub(super) fn write_kubeconfig(&self, state: &State, certificate: &Certificate) -> anyhow::Result<PathBuf> {
+        let user = serde_json::json!({"client-certificate": certificate.file, "client-key": certificate.file});
+        let cluster = serde_json::json!({
+            "server": self.server,
+            "tls-server-name": SERVER_NAME,
+            "certificate-authority": self.write_authority(state)?,
+        });
+        let kubeconfig = serde_json::json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": "trireme",
+            "clusters": [{"name": "trireme", "cluster": cluster}],
+            "users": [{"name": "trireme", "user": user}],
+            "contexts": [{"name": "trireme", "context": {"cluster": "trireme", "user": "trireme"}}],
+        });
+        let path = state.pki().join(format!("{}.kubeconfig", certificate.identity.file));
+        state::write_json(&path, &kubeconfig).map(|()| path)
+    }
+
+    pub(super) fn write_authority(&self, state: &State) -> anyhow::Result<PathBuf> {
+        let path = state.pki().join("ca.crt");
+        std::fs::create_dir_all(state.pki()).with_context(|| state.pki().display().to_string())?;
+        state::write_atomically(&path, self.authority.as_bytes()).map(|()| path)
+    }
+}
+
+fn file(state: &State) -> PathBuf {
+    state.root().join("node.json")
+}
+
+/// Whether the directory belongs to a joined node.
+pub(crate) fn is_joined_node(directory: &Path) -> bool {
+    State::existing(directory).is_some_and(|state| file(&state).exists())
+}

@@ -1,0 +1,70 @@
+//! Bootstrap tokens, in Kubernetes' format: `abcdef.0123456789abcdef`.
+
+use std::{fmt, str::FromStr};
+
+use rand::seq::IndexedRandom as _;
+
+const ALPHABET: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
+const ID_LENGTH: usize = 6;
+const SECRET_LENGTH: usize = 16;
+
+/// A token. It has no `Debug`, so that it cannot be logged by accident.
+#[derive(Clone)]
+pub(super) struct Token {
+    /// The public half, which names the token's Secret.
+    pub(super) id: String,
+    pub(super) secret: String,
+}
+
+impl Token {
+    pub(super) fn generate() -> Self {
+        let random =
+            |length| (0..length).filter_map(|_| ALPHABET.choose(&mut rand::rng())).map(|b| char::from(*b)).collect();
+        Self { id: random(ID_LENGTH), secret: random(SECRET_LENGTH) }
+    }
+}
+
+/// The ID in a token, or in an ID.
+pub(super) fn id(text: &str) -> anyhow::Result<&str> {
+    let id = text.split('.').next().filter(|id| is_half(id, ID_LENGTH));
+    id.ok_or_else(|| anyhow::anyhow!("a token's ID is 6 lowercase letters or digits; `trireme token list` shows them"))
+}
+
+fn is_half(text: &str, length: usize) -> bool {
+    text.len() == length && text.bytes().all(|byte| ALPHABET.contains(&byte))
+}
+
+impl FromStr for Token {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        match text.trim().split_once('.') {
+            Some((id, secret)) if is_half(id, ID_LENGTH) && is_half(secret, SECRET_LENGTH) => {
+                Ok(Self { id: id.to_owned(), secret: secret.to_owned() })
+            }
+            _ => anyhow::bail!("the token must be 6 and 16 lowercase letters or digits, with a dot between them"),
+        }
+    }
+}
+
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.id, self.secret)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_generated_token_parses_and_errors_do_not_quote_a_wrong_one() {
+        let token = Token::generate().to_string();
+        assert_eq!(token.parse::<Token>().unwrap().to_string(), token);
+        assert_eq!(id(&token).unwrap(), &token[..6]);
+        for text in ["abcdef.s3cret", "ABCDEF.s3cret0123456789", "s3cret"] {
+            assert!(!text.parse::<Token>().err().unwrap().to_string().contains("s3cret"), "{text}");
+        }
+        assert!(id("../x").is_err());
+    }
+}

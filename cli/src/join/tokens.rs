@@ -1,0 +1,219 @@
+//! `trireme token`: creates, lists and deletes the tokens with which machines join.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, anyhow, ensure};
+use http::{Method, Uri};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::json;
+use trireme_machinery::cidr::Cidr;
+use trireme_service::args::parse_duration;
+
+use super::{
+    address,
+    ca_hash::CaHash,
+    prepare::{self, Overrides},
+    token::{self, Token},
+};
+use crate::{
+    access::{Access, Api},
+    state::{STATE_DIR, State},
+    terminal,
+};
+
+const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
+const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
+/// The group that `rbac.yaml` lets join.
+const GROUP: &str = "system:bootstrappers:trireme";
+
+/// The subcommands.
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// Creates a token, and prints the command with which a machine joins.
+    Create(Create),
+    /// Lists the tokens' IDs and expiry times.
+    List(Target),
+    /// Deletes a token. Machines that have joined with it are not affected.
+    Delete {
+        /// The token, or its first six characters.
+        id: String,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+/// Which cluster.
+#[derive(clap::Args)]
+pub(crate) struct Target {
+    /// State directory of a cluster on this host [default: .trireme if it exists, else the cluster of the kubeconfig].
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["kubeconfig", "context"])]
+    state_dir: Option<PathBuf>,
+    /// Kubeconfig of a cluster that runs elsewhere, such as one of the Helm chart.
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// Kubeconfig context to use.
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+}
+
+/// The options of `token create`.
+#[derive(clap::Args)]
+pub(crate) struct Create {
+    #[command(flatten)]
+    target: Target,
+    /// How long the token can be used to join; 0 means forever.
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
+    ttl: Duration,
+    /// Where other machines reach the API server [default: this host's address, or the kubeconfig's server].
+    #[arg(long, value_name = "HOST[:PORT]")]
+    address: Option<String>,
+    /// The cluster's range of Pod addresses [default: the previous value, else 10.244.0.0/16].
+    #[arg(long, value_name = "CIDR")]
+    pod_cidr: Option<Cidr>,
+    /// Where other machines reach the API server's gRPC port, which lets their spans join traces [default: the previous value,
+    /// or that of a cluster on this host].
+    #[arg(long, value_name = "HOST:PORT", value_parser = address::server)]
+    resources_endpoint: Option<Uri>,
+}
+
+pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        match command {
+            Command::Create(options) => create(options).await,
+            Command::List(target) => list(&target.open().await?.0).await,
+            Command::Delete { id, target } => {
+                let id = token::id(id)?;
+                delete(&target.open().await?.0, id).await?;
+                terminal::line(format_args!("token {id} deleted"))
+            }
+        }
+    })
+}
+
+impl Target {
+    /// A client, and the state directory if the cluster is on this host.
+    async fn open(&self) -> anyhow::Result<(Api, Option<State>)> {
+        let with_cluster = |directory: &Path| State::existing(directory).filter(|state| state.kubeconfig().exists());
+        let local = match &self.state_dir {
+            Some(directory) => Some(
+                with_cluster(directory).with_context(|| format!("there is no cluster in {}", directory.display()))?,
+            ),
+            None if self.kubeconfig.is_some() || self.context.is_some() => None,
+            None => with_cluster(STATE_DIR.as_ref()),
+        };
+        let kubeconfig = local.as_ref().map(State::kubeconfig).or_else(|| self.kubeconfig.clone());
+        // The kubeconfig of `trireme up` is in its state directory.
+        let local = local.or_else(|| {
+            let first =
+                kubeconfig.clone().or_else(|| std::env::split_paths(&std::env::var_os("KUBECONFIG")?).next())?;
+            with_cluster(first.canonicalize().ok()?.parent()?).filter(|state| matches!(state.instance(), Ok(Some(_))))
+        });
+        let access = Access { kubeconfig, context: self.context.clone(), ..Access::default() };
+        Ok((Api::open(&access).await.map_err(|outcome| anyhow!("{outcome}"))?, local))
+    }
+}
+
+async fn create(options: &Create) -> anyhow::Result<()> {
+    let (api, local) = options.target.open().await?;
+    let server = advertised(options.address.as_deref(), &api.server, local.is_some())?;
+    let expiration = Some(options.ttl).filter(|ttl| !ttl.is_zero()).map(|ttl| Timestamp::now().checked_add(ttl));
+    let expiration = expiration.transpose().context("--ttl is too long")?;
+    let overrides = Overrides {
+        pod_cidr: options.pod_cidr.map(|range| range.to_string()),
+        resources_endpoint: options
+            .resources_endpoint
+            .as_ref()
+            .map(|url| format!("https://{}", address::authority(url))),
+    };
+    let hash = CaHash::of(prepare::cluster(&api, &server, local.as_ref(), overrides).await?.as_bytes())?;
+
+    for (id, _) in tokens(&api).await?.iter().filter(|(_, expiry)| expiry.is_some_and(|at| at < Timestamp::now())) {
+        delete(&api, id).await?;
+    }
+    let token = Token::generate();
+    let mut data = json!({
+        "token-id": token.id,
+        "token-secret": token.secret,
+        "usage-bootstrap-authentication": "true",
+        "auth-extra-groups": GROUP,
+    });
+    if let Some(expiration) = expiration {
+        data["expiration"] = json!(format!("{expiration:.0}"));
+    }
+    let metadata = json!({"namespace": "kube-system", "name": format!("bootstrap-token-{}", token.id)});
+    let secret =
+        json!({"apiVersion": "v1", "kind": "Secret", "type": SECRET_TYPE, "metadata": metadata, "stringData": data});
+    prepare::apply(&api, &secret).await?;
+    terminal::line(format_args!("trireme join {} --token {token} --ca-hash {hash}", address::authority(&server)))
+}
+
+/// The API server's URL for other machines. `current` is the one in the kubeconfig.
+fn advertised(given: Option<&str>, current: &Uri, is_local: bool) -> anyhow::Result<Uri> {
+    let port = current.port_u16().unwrap_or(443);
+    let text = match given {
+        Some(host) if is_local && !host.contains(':') => format!("{host}:{port}"),
+        Some(address) => address.to_owned(),
+        None if is_local => {
+            let address = trireme_service::reachable_address(None, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+            format!("{}:{port}", address.context("this host has no default route; give its address with --address")?)
+        }
+        None => format!("{}:{port}", current.host().unwrap_or_default()),
+    };
+    let server = address::server(&text).map_err(|reason| anyhow!("--address: {reason}"))?;
+    let host = server.host().unwrap_or_default();
+    let is_loopback =
+        host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    ensure!(!is_loopback, "other machines cannot reach the API server at {text}; give its address with --address");
+    Ok(server)
+}
+
+async fn list(api: &Api) -> anyhow::Result<()> {
+    let tokens = tokens(api).await?;
+    terminal::line("ID       EXPIRES")?;
+    tokens.iter().try_for_each(|(id, expiry)| match expiry {
+        Some(at) if *at < Timestamp::now() => terminal::line(format_args!("{id}   expired")),
+        Some(at) => terminal::line(format_args!("{id}   {at:.0}")),
+        None => terminal::line(format_args!("{id}   never")),
+    })
+}
+
+/// Each token's ID and expiry. An invalid expiry is in the past, as it is for the API server.
+async fn tokens(api: &Api) -> anyhow::Result<Vec<(String, Option<Timestamp>)>> {
+    let reply = api.get(&format!("{SECRETS}?fieldSelector=type%3D{SECRET_TYPE}")).await;
+    let mut list = reply.map_err(|outcome| anyhow!("failed to list tokens: {outcome}"))?.body;
+    // The parser's error could quote a token.
+    let secrets: Vec<Secret> = serde_json::from_value(list["items"].take()).ok().context("invalid list of Secrets")?;
+    let token = |secret: Secret| {
+        let id = token::id(secret.metadata.name.as_deref()?.strip_prefix("bootstrap-token-")?).ok()?.to_owned();
+        let expiry = secret.data?.remove("expiration").filter(|text| !text.0.is_empty());
+        Some((id, expiry.map(|text| String::from_utf8_lossy(&text.0).parse().unwrap_or(Timestamp::UNIX_EPOCH))))
+    };
+    Ok(secrets.into_iter().filter_map(token).collect())
+}
+
+async fn delete(api: &Api, id: &str) -> anyhow::Result<()> {
+    let reply = api.call(Method::DELETE, &format!("{SECRETS}/bootstrap-token-{id}"), "application/json", None).await;
+    reply.map(drop).map_err(|outcome| anyhow!("failed to delete token {id}: {outcome}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advertised_address_is_never_loopback() {
+        let advertised = |given, current: &str, is_local| {
+            let server = advertised(given, &current.parse().unwrap(), is_local).map_err(|error| error.to_string());
+            server.map(|server| address::authority(&server).to_owned())
+        };
+        assert_eq!(advertised(Some("192.0.2.1"), "https://127.0.0.1:7001", true).unwrap(), "192.0.2.1:7001");
+        assert_eq!(advertised(Some("192.0.2.1"), "https://127.0.0.1:7001", false).unwrap(), "192.0.2.1:6443");
+        assert_eq!(advertised(None, "https://api.example", false).unwrap(), "api.example:443");
+        assert!(advertised(None, "https://127.0.0.1:7443", false).unwrap_err().contains("--address"));
+    }
+}

@@ -1,0 +1,166 @@
+//! Obtains certificates from the cluster's signers, and renews them before they expire.
+//!
+//! A [`Certificate`] is one PEM file with the chain and its key. The file is the only state. It is replaced atomically, with a
+//! new key each time, and servers and clients reload it, so a renewal restarts nothing.
+
+mod request;
+mod validity;
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use trireme_client::Client;
+use trireme_client::backoff::Backoff;
+use trireme_pki::Identity;
+
+use self::validity::Validity;
+
+/// The longest sleep between checks of the clock, which also advances while a machine is suspended.
+const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+const FIRST_RETRY: Duration = Duration::from_secs(2);
+const LONGEST_RETRY: Duration = Duration::from_secs(120);
+/// How long a renewal waits for approval before it submits a new request, as in Kubernetes.
+const APPROVAL_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Why a certificate was not obtained.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A request to the API server failed.
+    #[error(transparent)]
+    Api(#[from] trireme_client::Error),
+    /// The key or the request could not be generated.
+    #[error("failed to generate a certificate signing request: {0}")]
+    Generate(#[from] rcgen::Error),
+    /// The request was denied, failed, was deleted or was not approved in time.
+    #[error("certificatesigningrequest {name:?} {outcome}")]
+    NotIssued {
+        /// The name of the CertificateSigningRequest.
+        name: String,
+        /// What happened to it.
+        outcome: String,
+    },
+    /// The file could not be written.
+    #[error("failed to write {path}: {source}", path = path.display())]
+    Write {
+        /// The file.
+        path: PathBuf,
+        /// The operating system's error.
+        source: std::io::Error,
+    },
+}
+
+/// A certificate and its key in one file.
+#[derive(Debug, Clone)]
+pub struct Certificate {
+    /// The subject, names and usage, which also select the signer.
+    pub identity: Identity,
+    /// The PEM file.
+    pub file: PathBuf,
+}
+
+impl Certificate {
+    /// Whether the file holds an unexpired certificate that a CA has issued for the identity.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        self.validity().is_some_and(|validity| Timestamp::now() < validity.not_after)
+    }
+
+    /// Requests a certificate for a new key, waits up to `timeout` for it, and replaces the file.
+    ///
+    /// # Errors
+    /// The request was not issued, or the file cannot be written. The previous certificate then stays.
+    pub async fn obtain(&self, client: &Client, timeout: Duration) -> Result<(), Error> {
+        let key = rcgen::KeyPair::generate()?;
+        let chain = request::submit(client, &self.identity, &key, timeout).await?;
+        self.store(&chain, key.serialize_pem().as_bytes())
+    }
+
+    /// Obtains a certificate whenever the current one is invalid or has used 70 to 90 % of its lifetime. Never returns.
+    pub async fn keep_renewed(self, client: Client) {
+        let mut backoff = Backoff::new(FIRST_RETRY, LONGEST_RETRY);
+        // Spreads the renewals of nodes that joined together.
+        let fraction = rand::random_range(0.7..0.9);
+        loop {
+            let due = self.validity().map_or(Timestamp::MIN, |validity| validity.renewal_time(fraction));
+            if let Ok(remaining) = Duration::try_from(due.duration_since(Timestamp::now())) {
+                backoff.reset();
+                tokio::time::sleep(remaining.min(CHECK_INTERVAL)).await;
+                continue;
+            }
+            let file = self.file.display();
+            match self.obtain(&client, APPROVAL_TIMEOUT).await {
+                Ok(()) => tracing::info!(%file, "renewed certificate"),
+                Err(error) => tracing::warn!(%file, %error, "failed to renew certificate"),
+            }
+            // Also after a success: with a wrong clock, every new certificate is due at once.
+            tokio::time::sleep(backoff.wait()).await;
+        }
+    }
+
+    /// Replaces the file with a PEM chain and key, readable only by its owner.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn store(&self, chain: &[u8], key: &[u8]) -> Result<(), Error> {
+        let write = || {
+            let directory = self.file.parent().unwrap_or(Path::new("."));
+            std::fs::create_dir_all(directory)?;
+            let mut new = tempfile::NamedTempFile::new_in(directory)?;
+            new.write_all(&[chain, b"\n", key].concat())?;
+            new.as_file().sync_all()?;
+            new.persist(&self.file)?;
+            Ok(())
+        };
+        write().map_err(|source| Error::Write { path: self.file.clone(), source })
+    }
+
+    /// Writes a self-signed certificate unless the file exists, so that a server can start before its request is approved.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn ensure_placeholder(&self) -> Result<(), Error> {
+        if self.file.exists() {
+            return Ok(());
+        }
+        let generated = rcgen::generate_simple_self_signed(self.identity.addresses.clone())?;
+        self.store(generated.cert.pem().as_bytes(), generated.signing_key.serialize_pem().as_bytes())
+    }
+
+    fn validity(&self) -> Option<Validity> {
+        Validity::of(&std::fs::read(&self.file).ok()?, &self.identity)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use trireme_pki::Pki;
+
+    use super::*;
+
+    #[test]
+    fn only_a_certificate_for_the_same_subject_and_names_is_valid() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("node/server.pem");
+        let at = |node: &str, address: &str| Certificate {
+            identity: Identity::kubelet_server(node, &[address.to_owned()]),
+            file: file.clone(),
+        };
+        let certificate = at("n1", "192.0.2.1");
+        assert!(!certificate.is_valid(), "missing");
+        certificate.ensure_placeholder().unwrap();
+        assert!(!certificate.is_valid(), "self-signed");
+        assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+
+        let pair = Pki::open(&directory.path().join("pki")).unwrap().issue(&certificate.identity).unwrap();
+        certificate.store(&std::fs::read(pair.cert).unwrap(), &std::fs::read(pair.key).unwrap()).unwrap();
+        certificate.ensure_placeholder().unwrap();
+        assert!(certificate.is_valid());
+        assert!(!at("n1", "192.0.2.2").is_valid(), "the node has moved");
+        assert!(!at("n2", "192.0.2.1").is_valid(), "the node was renamed");
+    }
+}

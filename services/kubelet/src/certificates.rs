@@ -1,0 +1,156 @@
+//! The kubelet's certificates from the cluster's signers: TLS bootstrapping, and rotation of the client and serving ones.
+
+use crate::config::Config;
+use crate::error::{Error, Result};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use trireme_certificates::Certificate;
+use trireme_client::{Client, Tasks};
+use trireme_pki::Identity;
+
+/// The timeout for the first request to be approved and signed, as upstream.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Creates the file of `--kubeconfig` with the credentials of `--bootstrap-kubeconfig`, unless there is a valid certificate.
+pub(crate) async fn bootstrap(config: &Config) -> Result<()> {
+    let (Some(bootstrap), Some(kubeconfig)) = (&config.bootstrap_kubeconfig, &config.client.kubeconfig) else {
+        return Ok(());
+    };
+    let certificate = client_certificate(config)?;
+    let is_rotated = config.rotate_certificates && kubeconfig.exists() && certificate.is_valid();
+    if is_rotated || has_valid_certificate(kubeconfig) {
+        return Ok(());
+    }
+    tracing::info!(kubeconfig = %kubeconfig.display(), "no valid node certificate; requesting one");
+    let server = trireme_client::Config::from_kubeconfig(bootstrap, None)
+        .map_err(|error| Error::Config(format!("--bootstrap-kubeconfig: {error}")))?;
+    let client = Client::new(server.clone())?;
+    client.wait_until_reachable().await;
+    certificate.obtain(&client, BOOTSTRAP_TIMEOUT).await.map_err(|error| Error::Api(error.to_string()))?;
+    write(kubeconfig, render_kubeconfig(&server, &certificate.file).as_bytes())?;
+    tracing::info!(certificate = %certificate.file.display(), "received the node certificate");
+    Ok(())
+}
+
+/// Switches a client to the file that rotation writes. As upstream, the kubeconfig's certificate is only its first content.
+pub(crate) fn use_rotated(config: &Config, client: trireme_client::Config) -> Result<trireme_client::Config> {
+    let Some((chain, key)) = client.identity.as_ref().filter(|_| config.rotate_certificates) else { return Ok(client) };
+    let certificate = client_certificate(config)?;
+    let is_same_file = client.identity_files.as_ref().is_some_and(|(file, _)| *file == certificate.file);
+    if !is_same_file && !certificate.is_valid() {
+        certificate.store(chain, key).map_err(|error| Error::Config(error.to_string()))?;
+    }
+    Ok(client.with_certificate_file(&certificate.file)?)
+}
+
+/// Starts the enabled rotations. With that of the serving certificate, `config.tls` is set to its file.
+pub(crate) fn start_rotation(config: &mut Config, addresses: &[String], client: &Client, tasks: &Tasks) -> Result<()> {
+    if config.rotate_certificates && client.config().identity.is_some() {
+        tasks.spawn("client certificate", client_certificate(config)?.keep_renewed(client.clone()));
+    }
+    if config.rotate_server_certificates {
+        let identity = Identity::kubelet_server(&config.node_name, addresses);
+        let certificate = Certificate { identity, file: pki_file(config, "kubelet-server-current.pem")? };
+        certificate.ensure_placeholder().map_err(|error| Error::Config(error.to_string()))?;
+        config.tls = Some((certificate.file.clone(), certificate.file.clone()));
+        tasks.spawn("serving certificate", certificate.keep_renewed(client.clone()));
+    }
+    Ok(())
+}
+
+fn client_certificate(config: &Config) -> Result<Certificate> {
+    let file = pki_file(config, "kubelet-client-current.pem")?;
+    Ok(Certificate { identity: Identity::kubelet(&config.node_name), file })
+}
+
+/// The path is absolute, since a kubeconfig's relative paths start at its own directory.
+fn pki_file(config: &Config, name: &str) -> Result<PathBuf> {
+    let file = config.root_dir.join("pki").join(name);
+    std::path::absolute(&file).map_err(|error| Error::io("resolve", &file, error))
+}
+
+fn has_valid_certificate(kubeconfig: &Path) -> bool {
+    let config = trireme_client::Config::from_kubeconfig(kubeconfig, None).ok();
+    let Some((certificate, key)) = config.and_then(|config| config.identity) else { return false };
+    let peer = trireme_service::tls::Identity::from_pem(&certificate, &key).and_then(|identity| identity.subject());
+    peer.is_ok_and(|peer| peer.not_after > k8s_openapi::jiff::Timestamp::now().as_second())
+}
+
+/// Renders a kubeconfig for the same API server that authenticates with this certificate.
+fn render_kubeconfig(server: &trireme_client::Config, certificate: &Path) -> String {
+    let mut cluster = json!({"server": server.server.as_str().trim_end_matches('/')});
+    if let Some(authority) = &server.certificate_authority {
+        cluster["certificate-authority-data"] = json!(STANDARD.encode(authority));
+    }
+    if let Some(name) = &server.tls_server_name {
+        cluster["tls-server-name"] = json!(name);
+    }
+    if server.insecure_skip_tls_verify {
+        cluster["insecure-skip-tls-verify"] = json!(true);
+    }
+    let certificate = certificate.to_string_lossy();
+    let user = json!({"client-certificate": certificate, "client-key": certificate});
+    let context = json!({"cluster": "default-cluster", "user": "default-auth", "namespace": "default"});
+    // JSON is YAML.
+    let config = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "default-context",
+        "clusters": [{"name": "default-cluster", "cluster": cluster}],
+        "users": [{"name": "default-auth", "user": user}],
+        "contexts": [{"name": "default-context", "context": context}],
+    });
+    format!("{config:#}\n")
+}
+
+/// Writes a file atomically, readable only by its owner. Creates the parent directory if it is missing.
+fn write(path: &Path, content: &[u8]) -> Result<()> {
+    let new = path.with_extension("tmp");
+    let put = || -> std::io::Result<()> {
+        path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        let mut file = std::fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        std::fs::rename(&new, path)
+    };
+    put().map_err(|error| Error::io("write", path, error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Flags;
+    use clap::Parser as _;
+    use trireme_pki::Pki;
+
+    #[test]
+    fn rotation_starts_from_the_kubeconfigs_certificate_and_then_keeps_its_own() {
+        let directory = tempfile::tempdir().unwrap();
+        let (bootstrap, kubeconfig) = (directory.path().join("bootstrap"), directory.path().join("new/kubelet.conf"));
+        let token = "{current-context: c, contexts: [{name: c, context: {cluster: c, user: u}}], clusters: [{name: c, \
+                     cluster: {server: 'https://192.0.2.1:6443', certificate-authority-data: Y2E=}}], users: [{name: u, \
+                     user: {token: a.b}}]}";
+        std::fs::write(&bootstrap, token).unwrap();
+        assert!(!has_valid_certificate(&bootstrap) && !has_valid_certificate(&kubeconfig));
+        let server = trireme_client::Config::from_kubeconfig(&bootstrap, None).unwrap();
+        let root = format!("--root-dir={}", directory.path().display());
+        let flags = Flags::parse_from(["kubelet", "--hostname-override=n1", "--rotate-certificates", &root]);
+        let config = Config::resolve(&flags).unwrap();
+
+        let connect = |ca: &str| {
+            let pair = Pki::open(&directory.path().join(ca)).unwrap().issue(&Identity::kubelet("n1")).unwrap();
+            let issued = Certificate { identity: Identity::kubelet("n1"), file: directory.path().join("issued.pem") };
+            issued.store(&std::fs::read(pair.cert).unwrap(), &std::fs::read(pair.key).unwrap()).unwrap();
+            write(&kubeconfig, render_kubeconfig(&server, &issued.file).as_bytes()).unwrap();
+            use_rotated(&config, trireme_client::Config::from_kubeconfig(&kubeconfig, None).unwrap()).unwrap()
+        };
+        let (first, second) = (connect("first"), connect("second"));
+        assert!(has_valid_certificate(&kubeconfig));
+        assert_eq!((&first.server, first.certificate_authority), (&server.server, Some(b"ca".to_vec())));
+        assert_eq!(first.identity_files.unwrap().0, directory.path().join("pki/kubelet-client-current.pem"));
+        assert_eq!(first.identity, second.identity);
+    }
+}
