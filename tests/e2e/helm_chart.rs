@@ -16,7 +16,10 @@ use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, poll};
 
 use self::release::Release;
-use crate::support::{self, LONG};
+use crate::{
+    machines::{self, Router},
+    support::{self, LONG},
+};
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../helm/trireme");
 const VALUES: &str = concat!("--values=", env!("CARGO_MANIFEST_DIR"), "/e2e/helm_chart/values.yaml");
@@ -65,6 +68,24 @@ fn a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback() -> anyhow::R
     let error = release.helm("upgrade", &[CHART, "--set=store.replicas=5"]).err().context("the store was resized")?;
     ensure!(error.to_string().contains("the store's members are fixed"), "{error}");
     Ok(())
+}
+
+#[test]
+fn machines_join_a_hosted_cluster() -> anyhow::Result<()> {
+    let router = Router::new()?;
+    let node_ports = format!("--set proxy.nodeport-addresses={}/32", machines::HOST);
+    let host = Cluster::up(Options::new(&format!("--no-metrics-server --no-recorder {node_ports}")))?;
+    let release = Release::install(&host)?;
+    let exposed = "--set=apiserver.service.type=NodePort,apiserver.service.nodePort=30443";
+    release.helm("upgrade", &[CHART, VALUES, "--wait", exposed])?;
+    let kubeconfig = release.kubeconfig_for(&format!("{}:30443", machines::HOST))?;
+    let printed = poll::until("a token", LONG, || machines::token(&kubeconfig, "create"))?;
+
+    let mut joined = [router.machine("east", 81)?, router.machine("west", 82)?];
+    joined.iter_mut().try_for_each(|machine| machine.join(&printed))?;
+    let kubectl = |line: &str| release.hosted(line);
+    ["east", "west"].iter().try_for_each(|node| machines::serve_on(&kubectl, node))?;
+    machines::check_connectivity(&kubectl, &["east", "west"])
 }
 
 /// The recorder was replaced twice too, and keeps its position in PostgreSQL.

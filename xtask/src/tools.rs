@@ -49,8 +49,10 @@ pub(crate) const ETCD: GoProgram = GoProgram::new("etcd", "v3.7.3", "go.etcd.io/
 /// The baseline for benchmarks of Trireme's API server.
 pub(crate) const KUBE_APISERVER: GoProgram =
     GoProgram::of_kubernetes("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver");
-/// Upstream components that must work with Trireme's API server in place of Trireme's own.
-pub(crate) const COMPONENTS: [GoProgram; 3] = [
+/// Upstream components that must work in place of Trireme's own, or as a client of its store.
+pub(crate) const COMPONENTS: [GoProgram; 5] = [
+    GoProgram::new("etcdctl", "v3.7.3", "go.etcd.io/etcd/etcdctl/v3"),
+    KUBE_APISERVER,
     GoProgram::of_kubernetes("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager"),
     GoProgram::of_kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler"),
     GoProgram::of_kubernetes("kubelet", "k8s.io/kubernetes/cmd/kubelet"),

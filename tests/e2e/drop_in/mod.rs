@@ -1,13 +1,15 @@
 //! Upstream's components, each replacing its Trireme counterpart. `cargo xtask drop-in` builds them and runs these
 //! tests, which CI skips.
 
+mod api_server;
 mod controller_manager;
+mod etcdctl;
 mod kubelet;
 mod scheduler;
 
 use std::{
     fs::File,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
@@ -36,14 +38,12 @@ fn instead_of(
     options: Options,
     command: impl FnOnce(&Cluster, &Path) -> anyhow::Result<Command>,
 ) -> anyhow::Result<(Cluster, Ending)> {
-    let variable = program.to_uppercase().replace('-', "_");
-    let path = std::env::var_os(&variable)
-        .with_context(|| format!("{variable} is not set: `cargo xtask drop-in` builds {program} and sets it"))?;
+    let path = upstream(program)?;
     let cluster = Cluster::new(options)?;
     cluster.start_only(FIRST)?;
     identities(&cluster)?;
     let log = File::create(cluster.state().join("logs").join(format!("{program}.log")))?;
-    let mut command = command(&cluster, Path::new(&path))?;
+    let mut command = command(&cluster, &path)?;
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
     let component = Ending(command.spawn().with_context(|| format!("cannot run {command:?}"))?);
     let others: Vec<&str> = PARTS.into_iter().filter(|other| *other != part).collect();
@@ -51,6 +51,13 @@ fn instead_of(
     let running = cluster.processes()?;
     ensure!(!running.iter().any(|process| process.starts_with(part)), "ours is there too: {running:?}");
     Ok((cluster, component))
+}
+
+/// The path of an upstream binary, from the environment variable named after it.
+fn upstream(program: &str) -> anyhow::Result<PathBuf> {
+    let variable = program.to_uppercase().replace('-', "_");
+    let path = std::env::var_os(&variable).map(PathBuf::from);
+    path.with_context(|| format!("{variable} is not set: `cargo xtask drop-in` builds {program} and sets it"))
 }
 
 /// Runs `trireme pki` to create the kubeconfigs of components that were not started.

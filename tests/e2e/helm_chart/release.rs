@@ -112,6 +112,15 @@ impl<'a> Release<'a> {
         self.host.kubectl(&format!("--namespace={NAMESPACE} {line}"))?.ok()
     }
 
+    /// The hosted cluster's kubeconfig, with another server. It verifies the name of the API servers' Service.
+    pub(super) fn kubeconfig_for(&self, server: &str) -> anyhow::Result<PathBuf> {
+        let file = self.directory.path().join("demo-trireme.kubeconfig");
+        let flags = [&format!("--server=https://{server}"), "--tls-server-name=demo-trireme-apiserver"];
+        let arguments = [&["config", "set-cluster", "trireme"], &flags[..]].concat();
+        kubectl::run(kubectl::command(&file, self.directory.path(), &arguments), "")?.ok()?;
+        Ok(file)
+    }
+
     /// Runs kubectl in the hosted cluster, through its Service: a forwarded port would close with its Pod.
     pub(super) fn hosted(&self, line: &str) -> anyhow::Result<Output> {
         let kubeconfig = self.directory.path().join("demo-trireme.kubeconfig");

@@ -1,0 +1,107 @@
+//! Machines in other subnets join with the command that `trireme token create` prints.
+
+use std::{collections::BTreeSet, fs, time::Duration};
+
+use anyhow::{Context as _, ensure};
+use nix::sys::signal::Signal;
+use trireme_testkit::{Cluster, Options, poll};
+
+use crate::{
+    machines::{self, HOST, MTU, Machine, Router, check_connectivity, serve_on},
+    support::LONG,
+};
+
+fn token(cluster: &Cluster, arguments: &str) -> anyhow::Result<String> {
+    machines::token(&cluster.kubeconfig(), &format!("create --address={HOST} {arguments}"))
+}
+
+#[test]
+fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result<()> {
+    let router = Router::new()?;
+    let cluster = Cluster::up(Options::new("--no-recorder --no-metrics-server"))?;
+    let kubectl = |line: &str| cluster.kubectl(line);
+    let mut machine = router.machine("east", 81)?;
+    let (printed, expiring) = (token(&cluster, "")?, token(&cluster, "--ttl=1s")?);
+    let secret = printed.split(' ').nth(4).and_then(|token| token.get(7..)).context("no token was printed")?;
+
+    let wrong_hash = format!("{}{}", &printed[..printed.len() - 64], "0".repeat(64));
+    poll::until("the token to expire", LONG, || {
+        let tokens = machines::token(&cluster.kubeconfig(), "list")?;
+        ensure!(tokens.contains("expired") && !tokens.contains(secret), "{tokens}");
+        Ok(())
+    })?;
+    for (line, name, expected) in [
+        (&wrong_hash, "east", "does not match --ca-hash"),
+        (&expiring, "east", "is invalid or has expired"),
+        (&printed.replace(secret, &"0".repeat(16)), "east", "is invalid or has expired"),
+        (&printed, "node-1", "already has a node named node-1"),
+        (&printed, "under_score", "invalid node name"),
+        (&format!("{printed} --set=kubelet.max-pod=1"), "east", "--max-pod"),
+    ] {
+        let error = machine.fail_to_join(line, name)?;
+        ensure!(error.contains(expected) && !error.contains(secret), "{expected}: {error}");
+    }
+
+    machine.join(&printed)?;
+    ["east", "node-1"].iter().try_for_each(|node| serve_on(&kubectl, node))?;
+    check_connectivity(&kubectl, &["east", "node-1"])?;
+    let mtu = kubectl("exec on-east -- /echo cat /sys/class/net/eth0/mtu")?.ok()?;
+    ensure!(mtu.trim() == (MTU - 50).to_string(), "{mtu}");
+
+    ensure!(machine.stop(Signal::SIGTERM)?, "the agent failed");
+    let links = machine.namespace.ip(&["-brief", "link"])?;
+    ensure!(links.lines().count() == 2, "{links}");
+    ensure!(
+        !fs::read_to_string(machine.state().join("node.json"))?.contains(secret) && !machine.log().contains(secret)
+    );
+    Ok(())
+}
+
+#[test]
+fn joined_machines_work_through_rotations_of_their_certificates() -> anyhow::Result<()> {
+    const LIFETIME: Duration = Duration::from_secs(60);
+    let router = Router::new()?;
+    let signing = format!("--set controllers.cluster-signing-duration={}s", LIFETIME.as_secs());
+    let cluster = Cluster::up(Options::new(&format!("--nodes 2 --no-recorder {signing}")))?;
+    let kubectl = |line: &str| cluster.kubectl(line);
+    let mut machines = [router.machine("east", 81)?, router.machine("west", 82)?];
+    let printed = token(&cluster, "")?;
+    machines.iter_mut().try_for_each(|machine| machine.join(&printed))?;
+    let nodes = ["east", "west", "node-1", "node-2"];
+    nodes.iter().try_for_each(|node| serve_on(&kubectl, node))?;
+    check_connectivity(&kubectl, &nodes)?;
+    machines::token(&cluster.kubeconfig(), &format!("delete {}", printed.split(' ').nth(4).unwrap_or_default()))?;
+
+    let mut seen = BTreeSet::new();
+    poll::until("three renewals of all ten certificates", LIFETIME * 4, || {
+        for machine in &machines {
+            seen.extend(certificates(machine)?);
+        }
+        ensure!(seen.len() >= 40, "{} certificates were seen", seen.len());
+        Ok(())
+    })?;
+    // New Services, so that the proxies must have followed the API server with renewed certificates.
+    kubectl("delete pods,services --selector=run")?.ok()?;
+    kubectl("delete services on-east on-west on-node-1 on-node-2 --ignore-not-found")?.ok()?;
+    nodes.iter().try_for_each(|node| serve_on(&kubectl, node))?;
+    check_connectivity(&kubectl, &nodes)?;
+    poll::until("the metrics of a joined node", LONG, || kubectl("top node east")?.ok())?;
+    for machine in &machines {
+        let log = machine.log();
+        ensure!(!log.contains("restarting it") && !log.contains("Unauthorized"), "{}", machine.name);
+    }
+
+    // After a crash the node needs no token.
+    machines[0].stop(Signal::SIGKILL)?;
+    machines[0].start("trireme agent")?;
+    poll::until("the container to restart", LONG * 2, || {
+        kubectl("wait pod/on-east --for=jsonpath={.status.containerStatuses[0].restartCount}=1 --timeout=5s")?.ok()
+    })?;
+    check_connectivity(&kubectl, &["east", "west"])
+}
+
+fn certificates(machine: &Machine) -> anyhow::Result<Vec<Vec<u8>>> {
+    let kubelet = ["client", "server"].map(|usage| format!("nodes/1/kubelet/pki/kubelet-{usage}-current.pem"));
+    let agents = ["network", "proxy", "local-path"].map(|agent| format!("pki/{agent}.pem"));
+    kubelet.iter().chain(&agents).map(|file| Ok(fs::read(machine.state().join(file))?)).collect()
+}
