@@ -7,6 +7,7 @@ mod conformance;
 mod dist;
 mod docker;
 mod facts;
+mod faults;
 mod figures;
 mod fuzz;
 mod golden;
@@ -74,7 +75,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Run end-to-end tests with upstream's controller manager, scheduler or kubelet swapped in (root).
+    /// Run end-to-end tests with etcdctl, and with upstream's components swapped in (root).
     DropIn {
         /// Arguments for nextest, such as a test name filter.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -86,6 +87,8 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Inject faults into real store processes, and check linearizability and watches (root, Go).
+    Faults(faults::Options),
     /// Replay recordings of Kubernetes and etcd and check the pass lists.
     Golden(golden::Options),
     /// Run the Kubernetes conformance tests and check the pass list.
@@ -140,6 +143,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::E2e { arguments } => test::e2e(&arguments),
         Command::DropIn { arguments } => test::drop_in(&arguments),
         Command::Compose { arguments } => test::compose(&arguments),
+        Command::Faults(options) => faults::run(&options),
         Command::Golden(options) => golden::run(&options),
         Command::Conformance(options) => conformance::run(&options),
         Command::Bench { arguments } => figures::run(&arguments),

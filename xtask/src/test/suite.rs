@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 use super::nextest::{self, SLOW};
 use crate::{
-    conformance, golden, host, lint, netns, paths,
+    conformance, faults, golden, host, lint, netns, paths,
     run::{self, command, run},
     setup::{self, require, requirements},
     tools::{self, Tool},
@@ -28,6 +28,8 @@ pub(super) enum Suite {
     CgroupV2,
     /// Comparisons with upstream's protobuf fixtures and API documents ($TRIREME_GOLDEN).
     Upstream,
+    /// Each kind of store fault once, with a linearizability check (root, Go).
+    Faults,
     /// Tests of docker-compose.yml (root, Go).
     Compose,
     /// End-to-end tests (root, Go).
@@ -82,6 +84,7 @@ impl Suite {
                 golden::prepare()?;
                 nextest::prepare()
             }
+            Self::Faults => faults::prepare(),
             Self::Compose => {
                 tools::require_go("the stand-in images")?;
                 Self::System.prepare()?;
@@ -117,6 +120,7 @@ impl Suite {
             Self::Upstream => {
                 run::all([isolated(nextest::select_ignored(nextest::UPSTREAM)), golden::replay_upstream()])
             }
+            Self::Faults => faults::run_short(),
             Self::Compose => nextest::compose(&format!("not {SLOW}"), &[]),
             Self::E2e => isolated(nextest::select(&format!("{} and not {SLOW}", nextest::E2E))),
             Self::Golden => golden::replay_recorded(),

@@ -199,6 +199,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         });
         let installed = install.await.inspect_err(|error| tracing::error!(%error, "failed to install snapshot"));
         self.state = installed.map_err(|e| snapshot_error(&e))?;
+        tracing::info!(revision = self.state.revision, "installed a snapshot from the leader");
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.publish();

@@ -1,0 +1,217 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+const (
+	recoveryTimeout = time.Minute
+	callTimeout     = 2 * time.Second
+
+	snapshotInstalled = "installed a snapshot from the leader"
+	logWriteFailed    = "failed to write the log"
+)
+
+// A cluster is three members and a spare host. Only members() may be called concurrently.
+type cluster struct {
+	all    []*member
+	active atomic.Pointer[[]*member]
+	logs   string
+	random *rand.Rand
+}
+
+func newCluster(binary, logs string, random *rand.Rand) (*cluster, error) {
+	c := &cluster{logs: logs, random: random}
+	for host := range hosts {
+		m, err := newMember(host, binary, logs)
+		if err != nil {
+			return nil, err
+		}
+		c.all = append(c.all, m)
+	}
+	c.setMembers(c.all[:3])
+	for _, m := range c.members() {
+		m.initial = initialFlags(c.members(), "new")
+		if err := m.start(); err != nil {
+			return nil, err
+		}
+	}
+	return c, c.awaitHealthy()
+}
+
+func initialFlags(members []*member, state string) []string {
+	var peers []string
+	for _, m := range members {
+		peers = append(peers, m.name()+"="+m.peerURL())
+	}
+	return []string{"--initial-cluster=" + strings.Join(peers, ","), "--initial-cluster-state=" + state}
+}
+
+func (c *cluster) members() []*member           { return slices.Clone(*c.active.Load()) }
+func (c *cluster) setMembers(members []*member) { c.active.Store(&members) }
+
+func (c *cluster) spare() *member {
+	return c.all[slices.IndexFunc(c.all, func(m *member) bool { return !slices.Contains(c.members(), m) })]
+}
+
+// eventually repeats an attempt until it succeeds.
+func eventually(what string, attempt func(context.Context) error) error {
+	deadline := time.Now().Add(recoveryTimeout)
+	for {
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+		err := attempt(ctx)
+		cancel()
+		if err == nil {
+			return nil
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("%s: not within %s: %w", what, recoveryTimeout, err)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+// awaitHealthy waits until every member votes and serves a linearizable read.
+func (c *cluster) awaitHealthy() error {
+	for _, m := range c.members() {
+		err := eventually(m.name()+" to be healthy", func(ctx context.Context) error {
+			if !m.running() {
+				return errors.New("it has exited")
+			}
+			if _, err := m.Range(ctx, &pb.RangeRequest{Key: []byte("health")}); err != nil {
+				return err
+			}
+			status, err := m.Status(ctx, &pb.StatusRequest{})
+			if err == nil && status.IsLearner {
+				return errors.New("it is a learner")
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// shuffled returns the members in random order, half of the time with the leader first.
+func (c *cluster) shuffled() []*member {
+	members := c.members()
+	c.random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	if c.random.IntN(2) == 0 {
+		return members
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	defer cancel()
+	for i, m := range members {
+		if status, err := m.Status(ctx, &pb.StatusRequest{}); err == nil && status.Leader == status.Header.MemberId {
+			members[0], members[i] = m, members[0]
+		}
+	}
+	return members
+}
+
+// pause lets a fault last for a random time of up to limit.
+func (c *cluster) pause(limit time.Duration) {
+	time.Sleep(time.Duration(c.random.Int64N(int64(limit))))
+}
+
+// listed returns a member's entry in the membership, or nil.
+func listed(ctx context.Context, via, m *member) (*pb.Member, error) {
+	list, err := via.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
+	for _, entry := range list.GetMembers() {
+		if slices.Contains(entry.PeerURLs, m.peerURL()) {
+			return entry, nil
+		}
+	}
+	return nil, err
+}
+
+// add starts an empty member as a learner, and promotes it.
+func (c *cluster) add(m *member) error {
+	via := c.members()[0]
+	err := eventually("adding "+m.name(), func(ctx context.Context) error {
+		entry, err := listed(ctx, via, m)
+		if entry == nil && err == nil {
+			_, err = via.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{m.peerURL()}, IsLearner: true})
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	c.setMembers(append(c.members(), m))
+	m.initial = initialFlags(c.members(), "existing")
+	if err := m.start(); err != nil {
+		return err
+	}
+	return eventually("promoting "+m.name(), func(ctx context.Context) error {
+		entry, err := listed(ctx, via, m)
+		if entry.GetIsLearner() {
+			_, err = via.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: entry.ID})
+		}
+		return err
+	})
+}
+
+// remove takes a member out of the cluster, and deletes its data.
+func (c *cluster) remove(m *member) error {
+	others := slices.DeleteFunc(c.members(), func(other *member) bool { return other == m })
+	err := eventually("removing "+m.name(), func(ctx context.Context) error {
+		entry, err := listed(ctx, others[0], m)
+		if entry != nil {
+			_, err = others[0].MemberRemove(ctx, &pb.MemberRemoveRequest{ID: entry.ID})
+		}
+		return err
+	})
+	c.setMembers(others)
+	m.stop(syscall.SIGKILL)
+	return errors.Join(err, m.wipe())
+}
+
+// checkEqual compares the members' keys, values and revisions. No client may be writing.
+func (c *cluster) checkEqual() error {
+	var first string
+	for _, m := range c.members() {
+		var state string
+		err := eventually("reading "+m.name(), func(ctx context.Context) error {
+			response, err := m.Range(ctx, &pb.RangeRequest{Key: everything, RangeEnd: everything})
+			state = fmt.Sprint(response.GetKvs())
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		if first != "" && state != first {
+			return fmt.Errorf("the data of %s differs from the first member's", m.name())
+		}
+		first = state
+	}
+	return nil
+}
+
+func (c *cluster) countLogged(message string) (count int) {
+	for _, m := range c.all {
+		log, _ := os.ReadFile(m.log)
+		count += bytes.Count(log, []byte(message))
+	}
+	return count
+}
+
+func (c *cluster) close() {
+	for _, m := range c.all {
+		m.close()
+	}
+}

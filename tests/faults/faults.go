@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"syscall"
+	"time"
+)
+
+// outage is the longest time for which a fault lasts. About half of the faults outlast an election.
+const outage = 3 * time.Second
+
+// A fault breaks a healthy cluster, and then removes the cause.
+type fault struct {
+	name   string
+	inject func(*cluster, *load) error
+}
+
+var faults = []fault{
+	{"kill -9 of one member", func(c *cluster, _ *load) error { return kill(c, 1) }},
+	{"kill -9 of two members", func(c *cluster, _ *load) error { return kill(c, 2) }},
+	{"kill -9 of all members", func(c *cluster, _ *load) error { return kill(c, 3) }},
+	{"SIGSTOP", freeze},
+	{"isolated member", isolate},
+	{"one cut link", cutLink},
+	{"full disk", fullDisk},
+	{"kill -9 around a snapshot transfer", interruptTransfer},
+	{"replacement of a dead member", replaceDead},
+	{"fourth member added, another removed", rotateMember},
+}
+
+func kill(c *cluster, count int) (err error) {
+	victims := c.shuffled()[:count]
+	for _, m := range victims {
+		m.signal(syscall.SIGKILL)
+	}
+	c.pause(outage)
+	for _, m := range victims {
+		<-m.exited
+		err = errors.Join(err, m.start())
+	}
+	return err
+}
+
+func freeze(c *cluster, _ *load) error {
+	m := c.shuffled()[0]
+	m.signal(syscall.SIGSTOP)
+	c.pause(outage)
+	m.signal(syscall.SIGCONT)
+	return nil
+}
+
+func isolate(c *cluster, _ *load) error {
+	err := c.partition(c.shuffled()[:1])
+	c.pause(outage)
+	return errors.Join(err, c.heal())
+}
+
+// cutLink leaves a third member that reaches both sides.
+func cutLink(c *cluster, _ *load) error {
+	members := c.shuffled()
+	err := cut(members[0], members[1])
+	c.pause(outage)
+	return errors.Join(err, c.heal())
+}
+
+// fullDisk writes until the member fails, which it must do by exiting. It restarts once there is space.
+func fullDisk(c *cluster, l *load) error {
+	members := c.shuffled()
+	m := members[0]
+	ballast, err := m.fillDisk()
+	if err != nil {
+		return err
+	}
+	err = eventually(m.name()+" to exit on a full disk", func(ctx context.Context) error {
+		if m.running() {
+			return errors.Join(errors.New("it runs"), l.writeLarge(ctx, members[1]))
+		}
+		return nil
+	})
+	return errors.Join(err, os.Remove(ballast), m.start())
+}
+
+// interruptTransfer lets a member fall behind the leader's log, and kills it again while it catches up.
+func interruptTransfer(c *cluster, l *load) error {
+	members := c.shuffled()
+	m := members[0]
+	m.stop(syscall.SIGKILL)
+	// More than a snapshot's threshold and the retained log together.
+	for range 24 {
+		if err := eventually("a large write", func(ctx context.Context) error { return l.writeLarge(ctx, members[1]) }); err != nil {
+			return err
+		}
+	}
+	// A member checks once a second whether to take a snapshot, and then whether to purge the log.
+	time.Sleep(2500 * time.Millisecond)
+	if err := m.start(); err != nil {
+		return err
+	}
+	c.pause(1500 * time.Millisecond)
+	m.stop(syscall.SIGKILL)
+	return m.start()
+}
+
+func replaceDead(c *cluster, _ *load) error {
+	m := c.shuffled()[0]
+	m.stop(syscall.SIGKILL)
+	if err := c.remove(m); err != nil {
+		return err
+	}
+	return c.add(m)
+}
+
+func rotateMember(c *cluster, _ *load) error {
+	leaving := c.shuffled()[0]
+	if err := c.add(c.spare()); err != nil {
+		return err
+	}
+	return c.remove(leaving)
+}
+
+// rollingUpgrade restarts one member after another with the current binary, with writes in between.
+func rollingUpgrade(c *cluster, l *load) error {
+	c.spare().binary = *store
+	for _, m := range c.shuffled() {
+		if err := l.awaitWrites(300); err != nil {
+			return err
+		}
+		m.stop(syscall.SIGTERM)
+		m.binary = *store
+		if err := errors.Join(m.start(), c.awaitHealthy()); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+)
+
+// Each member has a network namespace on one bridge. Clients are outside, and reach all members during a partition too.
+const (
+	subnet = "192.168.90"
+	// Three members, and a host for a fourth.
+	hosts = 4
+)
+
+func address(host int) string   { return fmt.Sprintf("%s.%d", subnet, host+1) }
+func namespace(host int) string { return fmt.Sprintf("host%d", host) }
+
+func command(input string, words ...string) error {
+	cmd := exec.Command(words[0], words[1:]...)
+	cmd.Stdin = strings.NewReader(input)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", strings.Join(words, " "), err, out)
+	}
+	return nil
+}
+
+func createNetwork() error {
+	// A private directory, so that the namespaces' names are not those of the machine.
+	if err := os.MkdirAll("/run/netns", 0o755); err != nil {
+		return err
+	}
+	lines := []string{
+		"mount -t tmpfs tmpfs /run/netns",
+		"ip link add switch type bridge",
+		"ip address add " + subnet + ".254/24 dev switch",
+		"ip link set switch up",
+	}
+	for host := range hosts {
+		name := namespace(host)
+		lines = append(lines,
+			"ip netns add "+name,
+			"ip link add "+name+" type veth peer name eth0 netns "+name,
+			"ip link set "+name+" master switch up",
+			"ip -n "+name+" address add "+address(host)+"/24 dev eth0",
+			"ip -n "+name+" link set eth0 up",
+			"ip -n "+name+" link set lo up")
+	}
+	for _, line := range lines {
+		if err := command("", strings.Fields(line)...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// cut drops the packets between two members.
+func cut(a, b *member) error {
+	rules := fmt.Sprintf(`table ip faults {
+		chain input { type filter hook input priority 0; ip saddr %[1]s drop; }
+		chain output { type filter hook output priority 0; ip daddr %[1]s drop; }
+	}`, address(b.host))
+	return command(rules+"\n", "ip", "netns", "exec", namespace(a.host), "nft", "-f", "-")
+}
+
+// partition separates some members from all others.
+func (c *cluster) partition(minority []*member) error {
+	for _, other := range c.members() {
+		for _, m := range minority {
+			if !slices.Contains(minority, other) {
+				if err := cut(m, other); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (c *cluster) heal() error {
+	for host := range hosts {
+		if err := command("", "ip", "netns", "exec", namespace(host), "nft", "flush", "ruleset"); err != nil {
+			return err
+		}
+	}
+	return nil
+}

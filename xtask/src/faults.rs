@@ -1,0 +1,83 @@
+//! `cargo xtask faults`: builds and runs the fault test of the store, which is in `tests/faults`.
+
+use std::path::PathBuf;
+
+use crate::{
+    build, host, paths,
+    run::{cargo, command, run as execute},
+    setup, tools,
+};
+
+/// Each kind of fault once, in CI.
+const SHORT: u32 = 10;
+
+/// How many faults, and on which binaries.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Number of faults.
+    #[arg(long, value_name = "N", default_value_t = 500)]
+    count: u32,
+    /// Seed of the sequence of faults and operations.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    seed: u64,
+    /// Start with the store of this commit, and first upgrade the members one at a time.
+    #[arg(long, value_name = "COMMIT")]
+    upgrade_from: Option<String>,
+}
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    prepare()?;
+    build::everything()?;
+    inject(options)
+}
+
+/// Installs the prerequisites and builds the test.
+pub(crate) fn prepare() -> anyhow::Result<()> {
+    setup::require(host::is_root(), "needs root")?;
+    tools::require_go("the fault test")?;
+    setup::programs(&[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")])?;
+    let go = |arguments: &[&str]| {
+        let mut go = command("go");
+        go.args(arguments).current_dir(paths::root().join("tests/faults")).env("CGO_ENABLED", "0");
+        go
+    };
+    execute(go(&["build", "-trimpath", "-buildvcs=false", "-o"]).arg(binary()))
+}
+
+/// The part that CI runs.
+pub(crate) fn run_short() -> anyhow::Result<()> {
+    inject(&Options { count: SHORT, seed: 1, upgrade_from: None })
+}
+
+fn binary() -> PathBuf {
+    paths::target().join("faults/faults")
+}
+
+/// The test's network has no route out, and its processes and mounts end with it.
+fn inject(options: &Options) -> anyhow::Result<()> {
+    let old = options.upgrade_from.as_deref().map(build_store).transpose()?;
+    let mut test = command("unshare");
+    test.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(binary());
+    test.arg("-store").arg(build::TESTED.folder().join("trireme-store"));
+    test.arg("-output").arg(paths::target().join("faults/output"));
+    test.args(old.iter().map(|old| format!("-upgrade-from={}", old.display())));
+    execute(test.arg(format!("-count={}", options.count)).arg(format!("-seed={}", options.seed)))
+}
+
+/// Builds the store of an earlier commit into the cache, unless it is there.
+fn build_store(commit: &str) -> anyhow::Result<PathBuf> {
+    let id = crate::run::output(command("git").args(["rev-parse", "--verify", &format!("{commit}^{{commit}}")]))?;
+    let binary = paths::cache().join("tools").join(format!("trireme-store-{}", id.trim()));
+    if !binary.exists() {
+        let checkout = tempfile::tempdir()?;
+        let archive = checkout.path().join("source.tar");
+        execute(command("git").args(["archive", id.trim(), "--output"]).arg(&archive))?;
+        execute(command("tar").arg("-xf").arg(&archive).current_dir(&checkout))?;
+        let mut build = cargo();
+        build.args(["build", "--quiet", "--locked", "--package=trireme-store", "--target-dir=target"]);
+        execute(build.arg(r#"--config=profile.dev.package."*".opt-level=0"#).current_dir(&checkout))?;
+        let built = checkout.path().join("target/debug/trireme-store");
+        execute(command("install").arg("-D").arg(built).arg(&binary))?;
+    }
+    Ok(binary)
+}
