@@ -22,7 +22,7 @@ jobs:
           - { name: lint, suites: "lint,python,workflows" }
           - { name: unprivileged, suites: "unit,golden,conformance" }
           - { name: situations, suites: situations }
-          - { name: nodes, suites: "system,cgroup-v2,e2e", root: true }
+          - { name: nodes, suites: "system,cgroup-v2,faults,e2e", root: true }
           - { name: compose, suites: compose, root: true }
           - { name: conformance, suites: conformance-pods, root: true }
           - { name: slow, suites: slow, root: true }

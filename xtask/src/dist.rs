@@ -29,6 +29,8 @@ pub(crate) fn archive() -> anyhow::Result<PathBuf> {
         symlink(paths::root().join(document), root.join(document))?;
     }
 
+    symlink(paths::root().join("cli/systemd"), root.join("systemd"))?;
+
     let (directory, file) = (paths::target().join("dist"), format!("{name}.tar.gz"));
     fs::create_dir_all(&directory)?;
     let mut tar = command("tar");
