@@ -5,6 +5,7 @@
 //! ports.json          which port is whose
 //! instance.json       id, network, nodes
 //! store.json          the store's cluster token and peer URLs
+//! join-address        where other machines reach this host
 //! pki/                keys, certificates, kubeconfigs of components
 //! data/<service>/     one folder a service, owned by it
 //! instances/          one file a node: the cloud-controller's inventory
@@ -132,6 +133,11 @@ impl State {
 
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.root.join("kubeconfig")
+    }
+
+    /// Exists once a token has been created.
+    pub(crate) fn join_address(&self) -> PathBuf {
+        self.root.join("join-address")
     }
 
     pub(crate) fn pki(&self) -> PathBuf {

@@ -48,6 +48,8 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     let mtu = kubectl("exec on-east -- /echo cat /sys/class/net/eth0/mtu")?.ok()?;
     ensure!(mtu.trim() == (MTU - 50).to_string(), "{mtu}");
 
+    check_provisioner_is_confined(&cluster)?;
+
     ensure!(machine.stop(Signal::SIGTERM)?, "the agent failed");
     let links = machine.namespace.ip(&["-brief", "link"])?;
     ensure!(links.lines().count() == 2, "{links}");
@@ -55,6 +57,24 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
         !fs::read_to_string(machine.state().join("node.json"))?.contains(secret) && !machine.log().contains(secret)
     );
     Ok(())
+}
+
+/// A volume that refers to a Secret would let the node read it.
+fn check_provisioner_is_confined(cluster: &Cluster) -> anyhow::Result<()> {
+    let as_provisioner = |verb: &str, source: &str| {
+        let volume = format!(
+            "apiVersion: v1\nkind: PersistentVolume\nmetadata: {{name: v}}\n\
+             spec: {{capacity: {{storage: 1Gi}}, accessModes: [ReadWriteOnce], {source}}}"
+        );
+        cluster.kubectl_with(&[verb, "--as=trireme:local-path", "-f", "-"], &volume)
+    };
+    let own = "csi: {driver: local-path.trireme.io, volumeHandle: v}";
+    for source in ["hostPath: {path: /}", &own.replace('}', ", nodePublishSecretRef: {namespace: a, name: b}}")] {
+        let output = as_provisioner("create", source)?;
+        ensure!(output.stderr.contains("may write only local-path volumes"), "{source}: {output:?}");
+    }
+    as_provisioner("create", own)?.ok()?;
+    cluster.kubectl("delete persistentvolume v --as=trireme:local-path --wait=false")?.ok().map(drop)
 }
 
 #[test]

@@ -30,14 +30,23 @@ const HUNG: &str = "
 #[test]
 fn probes_and_exits_are_reported_while_a_container_is_being_stopped() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(""))?;
-    cluster.apply(&pod("hung", HUNG))?;
+    cluster.apply(&(pod("hung", HUNG) + &pod("half", HALF_STARTED)))?;
     wait_ready(&cluster, "hung")?;
     cluster.kubectl("exec hung -c a -- /echo get 127.0.0.1:8080/unready")?.ok()?;
     wait(&cluster, "hung", ".status.containerStatuses[0].ready", "false")?;
     cluster.kubectl("exec hung -c a -- /echo get 127.0.0.1:8081/exit?code=7")?;
     wait(&cluster, "hung", ".status.containerStatuses[1].state.terminated.exitCode", "7")?;
-    wait(&cluster, "hung", ".status.containerStatuses[0].restartCount", "0")
+    wait(&cluster, "hung", ".status.containerStatuses[0].restartCount", "0")?;
+    wait(&cluster, "half", ".status.containerStatuses[0].ready", "true")?;
+    wait(&cluster, "half", ".status.containerStatuses[1].ready", "false")
 }
+
+/// The sync that started the first container is stuck in the second one's hook.
+const HALF_STARTED: &str = "
+  containers:
+  - {name: a, image: 'trireme.local/echo:1', readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1}}
+  - {name: b, image: 'trireme.local/echo:1', args: [sleep, '600'], lifecycle: {postStart: {exec: {command: [/echo, sleep, '600']}}}}
+";
 
 /// It exits with 0 on SIGTERM.
 const PLAIN: &str = "

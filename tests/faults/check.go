@@ -64,6 +64,9 @@ func (h *history) checkWatches() error {
 		applied[e.value] = true
 	}
 	for _, op := range h.operations {
+		if op.kind == compareAndSwap && !op.unknown && op.revision == 0 && applied[op.value] {
+			return fmt.Errorf("a compare-and-swap was applied although it failed: %+v", op)
+		}
 		i := int(op.revision - firstRevision)
 		if op.revision != 0 && (i >= len(first) || first[i].key != op.key || first[i].value != op.value) {
 			return fmt.Errorf("an acknowledged write is missing from the watches: %+v", op)

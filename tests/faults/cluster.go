@@ -21,7 +21,7 @@ const (
 	callTimeout     = 2 * time.Second
 
 	snapshotInstalled = "installed a snapshot from the leader"
-	logWriteFailed    = "failed to write the log"
+	diskFull          = "No space left on device"
 )
 
 // A cluster is three members and a spare host. Only members() may be called concurrently.

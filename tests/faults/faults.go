@@ -69,6 +69,7 @@ func cutLink(c *cluster, _ *load) error {
 func fullDisk(c *cluster, l *load) error {
 	members := c.shuffled()
 	m := members[0]
+	failures := c.countLogged(diskFull)
 	ballast, err := m.fillDisk()
 	if err != nil {
 		return err
@@ -79,6 +80,9 @@ func fullDisk(c *cluster, l *load) error {
 		}
 		return nil
 	})
+	if err == nil && c.countLogged(diskFull) == failures {
+		err = errors.New(m.name() + " exited without naming the cause")
+	}
 	return errors.Join(err, os.Remove(ballast), m.start())
 }
 

@@ -125,8 +125,11 @@ func survivesFaults() error {
 	if err := errors.Join(history.checkWatches(), history.checkLinearizable(cluster.logs), cluster.checkEqual()); err != nil {
 		return err
 	}
-	log.Printf("%d faults, %d snapshot installs, %d exits on a full disk: %d operations are linearizable, and %d watches each saw all %d revisions in order",
-		*count, cluster.countLogged(snapshotInstalled), cluster.countLogged(logWriteFailed),
+	if *count >= len(faults) && cluster.countLogged(snapshotInstalled) == 0 {
+		return errors.New("no member needed a snapshot, so transfers were not tested")
+	}
+	log.Printf("%d faults with %d snapshot installs: %d operations are linearizable, and %d watches each saw all %d revisions in order",
+		*count, cluster.countLogged(snapshotInstalled),
 		len(history.operations), len(history.watches), len(history.watches[0]))
 	return nil
 }

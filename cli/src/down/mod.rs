@@ -100,6 +100,8 @@ pub(crate) fn stop_joined_node(state: &State) -> anyhow::Result<()> {
     faults.note(process::stop_strays(state));
     clean_agents(state, &state.id(), &mut faults);
     clean(state, state, None, &mut faults);
+    let kubelet_dir = faults.note(crate::join::kubelet_dir(state)).flatten();
+    faults.note(unmount_below(kubelet_dir.as_slice()));
     faults.result()
 }
 

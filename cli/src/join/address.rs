@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _, UdpSocket};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use http::Uri;
 
 const API_PORT: u16 = 6443;
@@ -32,15 +32,22 @@ pub(super) fn resolve(server: &Uri) -> anyhow::Result<Ipv4Addr> {
     addresses.find_map(|address| ipv4(address.ip())).with_context(|| format!("{name} has no IPv4 address"))
 }
 
+/// This machine's address as a node: the given one, or else the one from which it reaches the server.
+pub(super) fn of_node(given: Option<Ipv4Addr>, server: &Uri) -> anyhow::Result<Ipv4Addr> {
+    let address = match given {
+        Some(address) => address,
+        None => source_towards(resolve(server)?).context("no route to the API server")?,
+    };
+    ensure!(UdpSocket::bind((address, 0)).is_ok(), "--node-ip {address} is not an address of this machine");
+    ensure!(!address.is_loopback() && !address.is_unspecified(), "the cluster cannot reach {address}; use --node-ip");
+    Ok(address)
+}
+
 /// The address that this machine sends from to reach `destination`. Nothing is sent.
-pub(super) fn source_towards(destination: Ipv4Addr) -> Option<Ipv4Addr> {
+fn source_towards(destination: Ipv4Addr) -> Option<Ipv4Addr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((destination, API_PORT)).ok()?;
     ipv4(socket.local_addr().ok()?.ip())
-}
-
-pub(super) fn is_local(address: Ipv4Addr) -> bool {
-    UdpSocket::bind((address, 0)).is_ok()
 }
 
 fn ipv4(address: IpAddr) -> Option<Ipv4Addr> {

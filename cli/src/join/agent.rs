@@ -93,7 +93,9 @@ pub(super) fn check(state: &State, settings: &NodeSettings) -> anyhow::Result<()
 
 /// Runs the node until SIGTERM or SIGINT. Then stops its Pods and reverts its changes to the host.
 pub(super) fn serve(state: &State) -> anyhow::Result<()> {
-    let settings = NodeSettings::read(state)?.with_context(|| not_joined(state.root()))?;
+    let mut settings = NodeSettings::read(state)?.with_context(|| not_joined(state.root()))?;
+    let fixed = settings.address_is_fixed.then_some(settings.address);
+    settings.address = super::address::of_node(fixed, &settings.server.parse()?)?;
     let _lock = lock::try_take(state.root())?.context("this node is already running")?;
     let node_certificate = settings.node_certificate();
     ensure!(node_certificate.is_valid(), "the node's certificate has expired; join again with a new token");

@@ -25,7 +25,7 @@ use http::Uri;
 use k8s_openapi::api::core::v1::Node;
 use trireme_client::Client;
 
-pub(crate) use self::settings::is_joined_node;
+pub(crate) use self::settings::{is_joined_node, kubelet_dir};
 use self::{
     ca_hash::CaHash,
     discovery::Cluster,
@@ -79,22 +79,20 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let as_service = !options.foreground && service::is_available();
     let settings = node_settings(options, &state, &cluster)?;
     agent::check(&state, &settings)?;
-    if as_service {
-        service::stop(&state)?;
+    let is_new = NodeSettings::read(&state)?.is_none_or(|previous| previous.name != settings.name);
+    ensure!(
+        !is_new || runtime.block_on(cluster.client.api::<Node>().get_opt(&settings.name))?.is_none(),
+        "the cluster already has a node named {0}; use --node-name, or `kubectl delete node {0}` if that machine is gone",
+        settings.name
+    );
+    for warning in up::host_warnings(&[format!("trireme-{}", state.id())]) {
+        eprintln!("warning: {warning}");
     }
-    let lock = lock::try_take(state.root())?.context("this node is running; stop it before joining again")?;
-    runtime.block_on(async {
-        let is_new = NodeSettings::read(&state)?.is_none_or(|previous| previous.name != settings.name);
-        let name = &settings.name;
-        ensure!(
-            !is_new || cluster.client.api::<Node>().get_opt(name).await?.is_none(),
-            "the cluster already has a node named {name}; use --node-name, or `kubectl delete node {name}` if that machine is gone"
-        );
-        let issued = settings.node_certificate().obtain(&cluster.client, SIGNING_TIMEOUT).await;
-        issued.context("failed to get the node's certificate; check that the controllers are running")
-    })?;
-    settings.write(&state)?;
-    drop(lock);
+    let was_running = as_service && service::stop(&state)?;
+    if let Err(error) = runtime.block_on(register(&state, &settings, &cluster.client)) {
+        // The previous certificate and settings are intact.
+        return if was_running { service::start(&state).and(Err(error)) } else { Err(error) };
+    }
 
     let NodeSettings { name, address, .. } = &settings;
     if !as_service {
@@ -108,6 +106,15 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     service::start(&state)?;
     runtime.block_on(wait_until_ready(&cluster.client, name))?;
     terminal::line(format_args!("Joined as {name} ({address}). It runs as {}, and starts at boot.", service::UNIT))
+}
+
+/// Gets the node's certificate, and stores the settings.
+async fn register(state: &State, settings: &NodeSettings, client: &Client) -> anyhow::Result<()> {
+    let _lock = lock::try_take(state.root())?.context("this node is running; stop it before joining again")?;
+    let issued = settings.node_certificate().obtain(client, SIGNING_TIMEOUT).await;
+    issued.context("failed to get the node's certificate; check that the controllers are running")?;
+    settings.discard_serving_certificate();
+    settings.write(state)
 }
 
 fn node_settings(options: &Options, state: &State, cluster: &Cluster) -> anyhow::Result<NodeSettings> {
@@ -124,17 +131,13 @@ fn node_settings(options: &Options, state: &State, cluster: &Cluster) -> anyhow:
         bail!("invalid node name {name:?}; choose one with --node-name: {problem}");
     }
     ensure!(!matches!(name.split('.').next(), Some("localhost" | "kubernetes")), "{name} is reserved; use --node-name");
-    let address = match options.node_ip {
-        Some(address) => address,
-        None => address::source_towards(address::resolve(&options.server)?).context("no route to the API server")?,
-    };
-    ensure!(address::is_local(address), "--node-ip {address} is not an address of this machine");
-    ensure!(!address.is_loopback() && !address.is_unspecified(), "the cluster cannot reach {address}; use --node-ip");
+    let address = address::of_node(options.node_ip, &options.server)?;
     let kubelet_dir = options.kubelet_dir.clone().or(previous_dir).unwrap_or_else(|| state.node(1).join("kubelet"));
     Ok(NodeSettings {
         version: settings::VERSION,
         name,
         address,
+        address_is_fixed: options.node_ip.is_some(),
         server: format!("https://{}", address::authority(&options.server)),
         authority: cluster.authority.clone(),
         cluster: cluster.settings.clone(),

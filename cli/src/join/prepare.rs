@@ -17,7 +17,7 @@ use super::{
 use crate::{
     access::{Api, Content},
     manifests,
-    state::State,
+    state::{self, State},
 };
 
 const RBAC: &[u8] = include_bytes!("rbac.yaml");
@@ -72,6 +72,11 @@ async fn mark_gateway(api: &Api, state: &State, address: Ipv4Addr) -> anyhow::Re
         "other machines can join only a cluster whose node-1 uses the host's network: the first one on a host, with at least \
          one node"
     );
+    ensure!(
+        !address.is_loopback(),
+        "the API server's name resolves to {address} here; give its IP address with --address"
+    );
+    state::write_atomically(&state.join_address(), format!("{address}\n").as_bytes())?;
     let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: address}}});
     let content = Content { kind: "application/merge-patch+json", body: patch.to_string().into_bytes() };
     let reply = api.call(Method::PATCH, "/api/v1/nodes/node-1", "application/json", Some(content)).await;
@@ -119,7 +124,7 @@ async fn get(api: &Api, path: &str) -> anyhow::Result<Option<Value>> {
     }
 }
 
-/// Applies an object of a kind whose plural ends in a plain `s`.
+/// Applies an object of a kind that has a regular plural.
 pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<()> {
     let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
     let (version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
@@ -128,7 +133,8 @@ pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<()> {
         "" => String::new(),
         namespace => format!("/namespaces/{namespace}"),
     };
-    let path = format!("/{group}/{version}{scope}/{}s/{name}?fieldManager=trireme&force=true", kind.to_lowercase());
+    let resource = format!("{}s", kind.to_lowercase()).replace("policys", "policies");
+    let path = format!("/{group}/{version}{scope}/{resource}/{name}?fieldManager=trireme&force=true");
     let content = Content { kind: "application/apply-patch+yaml", body: object.to_string().into_bytes() };
     let reply = api.call(Method::PATCH, &path, "application/json", Some(content)).await;
     reply.map(drop).map_err(|outcome| anyhow!("failed to apply {kind} {name}: {outcome}"))

@@ -80,3 +80,28 @@ metadata: {name: "trireme:node-certificate-approver"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "trireme:node-certificate-approver"}
 subjects:
   - {kind: ServiceAccount, name: certificate-controller, namespace: kube-system}
+---
+# Every node has the provisioner's identity. With another kind of volume it could read any Secret, or mount another node's files.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: local-path.trireme.io}
+spec:
+  matchConstraints:
+    resourceRules:
+      - {operations: [CREATE, UPDATE, DELETE], apiGroups: [""], apiVersions: [v1], resources: [persistentvolumes]}
+  matchConditions:
+    - {name: provisioner, expression: "request.userInfo.username == 'trireme:local-path'"}
+  variables:
+    - {name: spec, expression: "(request.operation == 'DELETE' ? oldObject : object).spec"}
+  validations:
+    - message: the provisioner may write only local-path volumes, without references to Secrets
+      expression: >-
+        has(variables.spec.csi) && variables.spec.csi.driver == 'local-path.trireme.io' &&
+        !has(variables.spec.csi.controllerPublishSecretRef) && !has(variables.spec.csi.controllerExpandSecretRef) &&
+        !has(variables.spec.csi.nodeStageSecretRef) && !has(variables.spec.csi.nodePublishSecretRef) &&
+        !has(variables.spec.csi.nodeExpandSecretRef)
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: local-path.trireme.io}
+spec: {policyName: local-path.trireme.io, validationActions: [Deny]}

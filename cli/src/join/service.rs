@@ -19,12 +19,12 @@ pub(super) fn is_available() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
-/// Stops the service of an earlier join.
-pub(super) fn stop(state: &State) -> anyhow::Result<()> {
-    let Ok(installed) = std::fs::read_to_string(UNIT_FILE) else { return Ok(()) };
+/// Stops the service of an earlier join, and returns whether there is one.
+pub(super) fn stop(state: &State) -> anyhow::Result<bool> {
+    let Ok(installed) = std::fs::read_to_string(UNIT_FILE) else { return Ok(false) };
     let is_same = installed.contains(&format!("--state-dir {}\n", quoted(state.root())));
     ensure!(is_same, "{UNIT_FILE} runs a node from another state directory; disable and delete it first");
-    host::run("systemctl", &["stop", UNIT]).map(drop)
+    host::run("systemctl", &["stop", UNIT]).map(|_| true)
 }
 
 /// Installs, enables and starts the service.

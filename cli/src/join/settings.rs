@@ -40,6 +40,8 @@ pub(super) struct NodeSettings {
     pub(super) version: u32,
     pub(super) name: String,
     pub(super) address: Ipv4Addr,
+    /// Whether `--node-ip` chose the address. Otherwise the agent detects it at each start.
+    pub(super) address_is_fixed: bool,
     pub(super) server: String,
     /// The cluster's CA, as PEM.
     pub(super) authority: String,
@@ -65,6 +67,11 @@ impl NodeSettings {
     pub(super) fn node_certificate(&self) -> Certificate {
         let file = self.kubelet_dir.join("pki/kubelet-client-current.pem");
         Certificate { identity: Identity::kubelet(&self.name), file }
+    }
+
+    /// Deletes a serving certificate that an earlier join left, perhaps one of another cluster.
+    pub(super) fn discard_serving_certificate(&self) {
+        let _absent = std::fs::remove_file(self.kubelet_dir.join("pki/kubelet-server-current.pem"));
     }
 
     /// Writes a kubeconfig that refers to the certificate's file, and returns its path.
@@ -94,6 +101,11 @@ impl NodeSettings {
 
 fn file(state: &State) -> PathBuf {
     state.root().join("node.json")
+}
+
+/// The kubelet's root directory, which may be outside the state directory.
+pub(crate) fn kubelet_dir(state: &State) -> anyhow::Result<Option<PathBuf>> {
+    Ok(NodeSettings::read(state)?.map(|settings| settings.kubelet_dir))
 }
 
 /// Whether the directory belongs to a joined node.

@@ -69,7 +69,7 @@ pub(crate) struct Create {
     /// How long the token can be used to join; 0 means forever.
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
     ttl: Duration,
-    /// Where other machines reach the API server [default: this host's address, or the kubeconfig's server].
+    /// Where other machines reach the API server [default: the previous address, else this host's, or the kubeconfig's server].
     #[arg(long, value_name = "HOST[:PORT]")]
     address: Option<String>,
     /// The cluster's range of Pod addresses [default: the previous value, else 10.244.0.0/16].
@@ -120,7 +120,10 @@ impl Target {
 
 async fn create(options: &Create) -> anyhow::Result<()> {
     let (api, local) = options.target.open().await?;
-    let server = advertised(options.address.as_deref(), &api.server, local.is_some())?;
+    // Nodes that have joined follow the gateway's address, so it changes only on request.
+    let previous = local.as_ref().and_then(|state| std::fs::read_to_string(state.join_address()).ok());
+    let server =
+        advertised(options.address.as_deref().or(previous.as_deref().map(str::trim)), &api.server, local.is_some())?;
     let expiration = Some(options.ttl).filter(|ttl| !ttl.is_zero()).map(|ttl| Timestamp::now().checked_add(ttl));
     let expiration = expiration.transpose().context("--ttl is too long")?;
     let overrides = Overrides {

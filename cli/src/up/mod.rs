@@ -44,7 +44,7 @@ pub(crate) use self::{
     node::cleanups,
     options::{Options, members as store_members, otlp_endpoint},
     place::release_host_network,
-    preflight::{check_node_prerequisites, flags as check_flags},
+    preflight::{check_node_prerequisites, flags as check_flags, host_warnings},
     services::store_port,
 };
 use crate::{

@@ -82,6 +82,9 @@ impl Ports {
                          a store with several members cannot change its peer ports"
                     );
                 }
+                if let Some(port) = known.filter(|_| name == "resources" && state.join_address().exists()) {
+                    bail!("the API server's gRPC port {port} is in use, and joined nodes depend on it; free it");
+                }
                 let mut port = free()?;
                 while ports.values().any(|p| *p == port) {
                     port = free()?;
@@ -99,11 +102,13 @@ impl Ports {
     }
 }
 
-/// Forgets the ports of a moved or copied instance, except the API server's if it is free.
+/// Forgets the ports of a moved or copied instance, except the API server's if they are free.
 pub(super) fn release(state: &State) -> anyhow::Result<()> {
     let known = state.ports()?;
     let mut ports = known.clone();
-    ports.retain(|name, port| is_fixed(name, &known) || name == "apiserver" && is_free(*port));
+    ports.retain(|name, port| {
+        is_fixed(name, &known) || matches!(name.as_str(), "apiserver" | "resources") && is_free(*port)
+    });
     state.write_ports(&ports)
 }
 

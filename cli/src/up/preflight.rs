@@ -77,6 +77,11 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
     let mut bridges = Vec::new();
     bridges.extend(instance.nodes.values().any(|shares| *shares).then(|| format!("trireme-{}", instance.id)));
     bridges.extend(instance.nodes.values().any(|shares| !shares).then(|| instance.bridge()));
+    host_warnings(&bridges)
+}
+
+/// The same for a host with these bridges.
+pub(crate) fn host_warnings(bridges: &[String]) -> Vec<String> {
     let mut warnings = Vec::new();
     if !Path::new("/proc/sys/net/bridge").exists() && host::run("modprobe", &["br_netfilter"]).is_err() {
         warnings.push("failed to load br_netfilter; Pods cannot reach Pods on the same node through a Service");
@@ -84,7 +89,7 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
     if Path::new("/sys/kernel/security/apparmor").exists() && !Path::new("/sbin/apparmor_parser").exists() {
         warnings.push("/sbin/apparmor_parser is missing; containers run unconfined and Pods that set a profile fail");
     }
-    warnings.into_iter().map(str::to_owned).chain(host::firewall::warning(&bridges)).collect()
+    warnings.into_iter().map(str::to_owned).chain(host::firewall::warning(bridges)).collect()
 }
 
 /// Rejects an API server without a store.

@@ -1,7 +1,7 @@
 //! Runs costly writes on their own threads.
 //!
 //! Decoding, validation and CEL do not yield, so on an I/O thread they would delay all its connections, `/livez` included.
-//! Small writes stay there, because changing threads would cost them more than the work does.
+//! Small writes of built-in kinds stay there, because changing threads would cost them more than the work does.
 
 use std::panic::resume_unwind;
 use std::sync::{Arc, LazyLock};
@@ -17,30 +17,29 @@ use crate::contract::{Context, Request};
 
 /// The size above which an object is costly to write.
 const LARGE: usize = 64 << 10;
-/// The same for a custom resource, whose validation rules can take quadratic time.
-const LARGE_CUSTOM: usize = 8 << 10;
 
 /// One thread per core, which also bounds how many large bodies are being parsed at a time.
 static WORKERS: LazyLock<std::io::Result<Runtime>> =
     LazyLock::new(|| Builder::new_multi_thread().thread_name("costly-writes").enable_all().build());
 
 impl Engine {
-    /// Whether a request writes a large object, or a CustomResourceDefinition, whose rules and patterns are compiled.
+    /// Whether a request writes a large object, a custom resource, whose CEL rules can take quadratic time, or a
+    /// CustomResourceDefinition, whose rules and patterns are compiled.
     pub(super) fn is_costly(&self, request: &Request) -> bool {
         let info = &request.info;
         if !info.is_resource || !matches!(info.verb.as_str(), "create" | "update" | "patch") {
             return false;
         }
         let Some(kind) = self.kinds().by_resource(&info.group, &info.version, &info.resource) else { return false };
-        let limit = if kind.custom.is_some() { LARGE_CUSTOM } else { LARGE };
         // A small patch costs as much as the object that it changes.
         let stored_is_large = || {
             let namespace = if kind.namespaced { info.namespace.as_str() } else { "" };
             let stored = self.cache.get(&kind.storage, &self.key(&kind, namespace, &info.name));
-            stored.is_some_and(|stored| stored.body.len() > limit)
+            stored.is_some_and(|stored| stored.body.len() > LARGE)
         };
-        info.group == "apiextensions.k8s.io"
-            || request.body.len() > limit
+        kind.custom.is_some()
+            || info.group == "apiextensions.k8s.io"
+            || request.body.len() > LARGE
             || (!info.name.is_empty() && stored_is_large())
     }
 

@@ -69,8 +69,8 @@ pub fn generate(inputs: &Inputs<'_>) -> PodStatus {
             some(containers(inputs, Role::Ephemeral, &ephemeral, previous.ephemeral_container_statuses.as_deref()));
     }
 
-    addresses(inputs, &mut status);
     let phase = settle_phase(inputs, phase(inputs, &status));
+    addresses(inputs, &phase, &mut status);
     if Some(phase.as_str()) == previous.phase.as_deref() {
         let known = pod.status.as_ref();
         status.reason = previous.reason.clone().or_else(|| known.and_then(|known| known.reason.clone()));
@@ -104,13 +104,16 @@ fn settle_phase(inputs: &Inputs<'_>, phase: String) -> String {
     }
 }
 
-fn addresses(inputs: &Inputs<'_>, status: &mut PodStatus) {
+fn addresses(inputs: &Inputs<'_>, phase: &str, status: &mut PodStatus) {
     let Inputs { pod, state, previous, node_ips, .. } = *inputs;
     status.host_ip = node_ips.first().cloned();
     status.host_ips = some(node_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect());
     let ips = if view::host_network(pod) { node_ips } else { state.ips() };
-    if ips.is_empty() {
-        // A terminated Pod keeps its last address.
+    // Only a Pod that will not run again keeps its last address. Another Pod may have it by now, and network policies would
+    // take one for the other.
+    if ips.is_empty()
+        && (inputs.terminal || view::is_terminal_phase(phase) || pod.metadata.deletion_timestamp.is_some())
+    {
         status.pod_ip = previous.pod_ip.clone();
         status.pod_ips = previous.pod_ips.clone();
     } else {

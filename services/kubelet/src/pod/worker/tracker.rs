@@ -2,7 +2,7 @@
 
 use super::trace::Trace;
 use crate::blocking;
-use crate::cri::state::{PodState, Stage};
+use crate::cri::state::{ContainerState, PodState, Stage};
 use crate::error::Result;
 use crate::host::Host;
 use crate::pod::desired::Desired;
@@ -18,7 +18,11 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::jiff::Timestamp;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+
+/// How long a step of a sync may take before the containers that it has started are reported. Faster steps write one status.
+const SLOW_STEP: Duration = Duration::from_secs(5);
 
 /// Why containers could not be started, by name.
 pub(super) type Failures = HashMap<String, StartFailure>;
@@ -121,26 +125,42 @@ impl StatusTracker {
 
     /// Runs `work`, and meanwhile reports probe results and exits of the containers in `before`.
     ///
-    /// Containers that `work` starts are left out, since they are not ready before their postStart hook has finished.
+    /// If `work` is slow, the containers that it has started are reported too. Those with a postStart hook are not, since they
+    /// must not be ready before it has finished.
     pub(super) async fn during<T>(
         &mut self,
         given: SyncContext<'_>,
         before: &PodState,
         work: impl Future<Output = T>,
     ) -> T {
-        if before.alive().next().is_none() {
-            return work.await;
-        }
+        let pod = &given.desired.pod;
+        let was_alive = before.alive().next().is_some();
+        let is_known = |run: &ContainerState| before.containers.iter().any(|known| known.id == run.id);
+        let has_started = |run: &ContainerState| {
+            let hook =
+                view::container(pod, &run.name).and_then(|(_, container)| container.lifecycle.clone()?.post_start);
+            run.started_at > 0 && hook.is_none()
+        };
         let follow = async {
             let mut changes = self.probes.subscribe();
-            self.update_unless_terminal(given, before);
-            while changes.changed().await.is_ok() {
-                let Ok(mut state) = observe(&self.host, &given.desired.pod).await else { continue };
-                state.sandboxes.retain(|sandbox| before.sandboxes.iter().any(|known| known.id == sandbox.id));
-                state.containers.retain(|run| before.containers.iter().any(|known| known.id == run.id));
-                self.update_unless_terminal(given, &state);
+            if was_alive {
+                self.update_unless_terminal(given, before);
             }
-            std::future::pending().await
+            let mut is_slow = false;
+            let mut slow = std::pin::pin!(tokio::time::sleep(SLOW_STEP));
+            loop {
+                tokio::select! {
+                    () = &mut slow, if !is_slow => is_slow = true,
+                    Ok(()) = changes.changed(), if was_alive || is_slow => {}
+                    else => return std::future::pending().await,
+                }
+                let Ok(mut state) = observe(&self.host, pod).await else { continue };
+                state.sandboxes.retain(|sandbox| before.sandboxes.iter().any(|known| known.id == sandbox.id));
+                state.containers.retain(|run| is_known(run) || is_slow && has_started(run));
+                if was_alive || !state.containers.iter().all(is_known) {
+                    self.update_unless_terminal(given, &state);
+                }
+            }
         };
         tokio::select! {
             outcome = work => outcome,
