@@ -6,12 +6,12 @@ use std::sync::Arc;
 use rand::Rng;
 
 use crate::diagnosis::Unschedulable;
-use crate::framework::{Ask, Check, Prepared, Rejection, Reservation};
+use crate::framework::{Check, Prepared, Rejection, Reservation, SchedulingInput};
 use crate::model::NodeInfo;
 use crate::plugins::Profile;
 
 /// In a smaller cluster every node is evaluated.
-const FEW_NODES: usize = 100;
+const MIN_FEASIBLE_NODES: usize = 100;
 
 /// Chooses among nodes with equal scores.
 pub trait TieBreak: Send {
@@ -50,8 +50,12 @@ pub struct Feasible<'a> {
 
 /// Finds the nodes that the Pod can run on. The search begins at `start`, and advances it when only part of a large cluster
 /// is evaluated, so that all nodes get a turn.
-pub fn filter<'a>(profile: &Profile, ask: Ask<'a>, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
-    CycleState::new(profile, ask)?.filter(start)
+pub fn filter<'a>(
+    profile: &Profile,
+    input: SchedulingInput<'a>,
+    start: &mut usize,
+) -> Result<Feasible<'a>, Box<Unschedulable>> {
+    CycleState::new(profile, input)?.filter(start)
 }
 
 /// What the filter plugins have computed for one attempt to schedule a Pod.
@@ -59,28 +63,30 @@ pub struct CycleState<'a> {
     nodes: &'a [Arc<NodeInfo>],
     checks: Vec<(&'static str, Box<dyn Check + 'a>)>,
     /// The only nodes worth checking, and the plugins that narrowed them down.
-    only: Option<BTreeSet<String>>,
+    node_names: Option<BTreeSet<String>>,
     narrowing: Vec<&'static str>,
 }
 
 impl<'a> CycleState<'a> {
     /// Runs PreFilter. Fails if a plugin rules out every node.
-    pub fn new(profile: &Profile, ask: Ask<'a>) -> Result<Self, Box<Unschedulable>> {
-        let nodes = ask.snapshot.nodes();
-        let mut state = Self { nodes, checks: Vec::new(), only: None, narrowing: Vec::new() };
+    pub fn new(profile: &Profile, input: SchedulingInput<'a>) -> Result<Self, Box<Unschedulable>> {
+        let nodes = input.snapshot.nodes();
+        let mut state = Self { nodes, checks: Vec::new(), node_names: None, narrowing: Vec::new() };
         for filter in &profile.filters {
-            match filter.prepare(ask) {
+            match filter.prepare(input) {
                 Prepared::Skip => {}
                 Prepared::Check(check) => state.checks.push((filter.name(), check)),
                 Prepared::Only(names, check) => {
                     state.narrowing.push(filter.name());
-                    state.only = Some(match state.only {
+                    state.node_names = Some(match state.node_names {
                         None => names,
                         Some(before) => &before & &names,
                     });
                     state.checks.push((filter.name(), check));
                 }
-                Prepared::Refuse(why) => return Err(Box::new(Unschedulable::refused(nodes.len(), why, filter.name()))),
+                Prepared::Refuse(reason) => {
+                    return Err(Box::new(Unschedulable::rejected_in_pre_filter(nodes.len(), reason, filter.name())));
+                }
             }
         }
         Ok(state)
@@ -88,9 +94,10 @@ impl<'a> CycleState<'a> {
 
     /// Runs Filter; see [`filter`].
     pub fn filter(&self, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
-        let is_candidate = |node: &&Arc<NodeInfo>| self.only.as_ref().is_none_or(|names| names.contains(node.name()));
+        let is_candidate =
+            |node: &&Arc<NodeInfo>| self.node_names.as_ref().is_none_or(|names| names.contains(node.name()));
         let candidates: Vec<&Arc<NodeInfo>> = self.nodes.iter().filter(is_candidate).collect();
-        let enough = enough_nodes(candidates.len());
+        let enough = feasible_nodes_to_find(candidates.len());
         let mut feasible = Vec::new();
         let mut rejected: BTreeMap<String, (&'static str, Rejection)> = BTreeMap::new();
         let offset = *start;
@@ -98,7 +105,7 @@ impl<'a> CycleState<'a> {
         for i in 0..candidates.len() {
             let node = candidates[(offset + i) % candidates.len()];
             evaluated += 1;
-            match self.checks.iter().try_for_each(|(name, check)| check.check(node).map_err(|why| (*name, why))) {
+            match self.checks.iter().try_for_each(|(name, check)| check.check(node).map_err(|reason| (*name, reason))) {
                 Ok(()) => feasible.push(node.as_ref()),
                 Err(rejection) => {
                     rejected.insert(node.name().to_owned(), rejection);
@@ -110,7 +117,7 @@ impl<'a> CycleState<'a> {
         }
         *start = if candidates.is_empty() { 0 } else { (offset + evaluated) % candidates.len() };
         if feasible.is_empty() {
-            return Err(Box::new(Unschedulable::nowhere(self.nodes.len(), rejected, &self.narrowing)));
+            return Err(Box::new(Unschedulable::no_feasible_node(self.nodes.len(), rejected, &self.narrowing)));
         }
         Ok(Feasible { nodes: feasible, evaluated })
     }
@@ -122,8 +129,13 @@ impl<'a> CycleState<'a> {
 }
 
 /// Selects the node with the highest score.
-pub fn score<'a>(profile: &Profile, ask: Ask<'a>, feasible: &[&'a NodeInfo], ties: &mut dyn TieBreak) -> &'a NodeInfo {
-    let totals = totals(profile, ask, feasible);
+pub fn score<'a>(
+    profile: &Profile,
+    input: SchedulingInput<'a>,
+    feasible: &[&'a NodeInfo],
+    ties: &mut dyn TieBreak,
+) -> &'a NodeInfo {
+    let totals = totals(profile, input, feasible);
     let best = totals.iter().copied().max().unwrap_or_default();
     let equal: Vec<&NodeInfo> =
         feasible.iter().zip(&totals).filter(|(_, total)| **total == best).map(|(node, _)| *node).collect();
@@ -131,13 +143,13 @@ pub fn score<'a>(profile: &Profile, ask: Ask<'a>, feasible: &[&'a NodeInfo], tie
 }
 
 /// The weighted sums of the scores.
-pub fn totals<'a>(profile: &Profile, ask: Ask<'a>, feasible: &[&'a NodeInfo]) -> Vec<i64> {
+pub fn totals<'a>(profile: &Profile, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Vec<i64> {
     let mut totals = vec![0; feasible.len()];
     if feasible.len() < 2 {
         return totals;
     }
     for (weight, plugin) in &profile.scores {
-        let Some(rate) = plugin.prepare(ask, feasible) else { continue };
+        let Some(rate) = plugin.prepare(input, feasible) else { continue };
         let mut scores: Vec<i64> = feasible.iter().map(|node| rate.rate(node)).collect();
         rate.normalize(feasible, &mut scores);
         totals.iter_mut().zip(&scores).for_each(|(total, score)| *total += weight * score);
@@ -146,12 +158,12 @@ pub fn totals<'a>(profile: &Profile, ask: Ask<'a>, feasible: &[&'a NodeInfo]) ->
 }
 
 /// How many feasible nodes end the search: all of a small cluster, a percentage of a large one.
-fn enough_nodes(count: usize) -> usize {
-    if count < FEW_NODES {
+fn feasible_nodes_to_find(count: usize) -> usize {
+    if count < MIN_FEASIBLE_NODES {
         return count.max(1);
     }
     let percent = 50usize.saturating_sub(count / 125).max(5);
-    (count * percent / 100).max(FEW_NODES)
+    (count * percent / 100).max(MIN_FEASIBLE_NODES)
 }
 
 #[cfg(test)]
@@ -166,29 +178,29 @@ mod tests {
         nodes.into_iter().for_each(|node| cache.set_node(node.build()));
         pods.into_iter().for_each(|pod| cache.set_pod(pod.info()));
         let (snapshot, wanted, replicas) = (cache.snapshot(), wanted.info(), Selector::everything());
-        let ask = Ask { pod: &wanted, snapshot: &snapshot, replicas: &replicas };
+        let input = SchedulingInput { pod: &wanted, snapshot: &snapshot, replicas: &replicas };
         let profile = Profile::default();
-        match filter(&profile, ask, &mut 0) {
-            Ok(feasible) => Ok(score(&profile, ask, &feasible.nodes, &mut First).name().to_owned()),
-            Err(nowhere) => Err(nowhere.to_string()),
+        match filter(&profile, input, &mut 0) {
+            Ok(feasible) => Ok(score(&profile, input, &feasible.nodes, &mut First).name().to_owned()),
+            Err(unschedulable) => Err(unschedulable.to_string()),
         }
     }
 
     #[test]
-    fn the_emptier_node_is_taken() {
+    fn selects_the_least_allocated_node() {
         let placed = place(vec![node("a"), node("b")], vec![pod("x").cpu("2").on("a")], pod("p").cpu("1"));
         assert_eq!(placed.as_deref(), Ok("b"));
     }
 
     #[test]
-    fn soft_taints_outweigh_emptiness() {
+    fn soft_taints_outweigh_free_resources() {
         let nodes = vec![node("a"), node("b").taint("k", "PreferNoSchedule")];
         let placed = place(nodes, vec![pod("x").cpu("1").on("a")], pod("p").cpu("1"));
         assert_eq!(placed.as_deref(), Ok("a"));
     }
 
     #[test]
-    fn the_sentence_counts_the_reasons() {
+    fn the_message_counts_nodes_per_reason() {
         let nodes = vec![node("a").taint("k", "NoSchedule"), node("b"), node("c")];
         let full = vec![pod("x").cpu("4").on("b"), pod("y").cpu("4").on("c")];
         assert_eq!(
@@ -200,10 +212,10 @@ mod tests {
 
     #[test]
     fn large_clusters_are_searched_in_parts() {
-        assert_eq!(enough_nodes(99), 99);
-        assert_eq!(enough_nodes(100), 100);
-        assert_eq!(enough_nodes(1000), 420);
-        assert_eq!(enough_nodes(10_000), 500);
-        assert_eq!(enough_nodes(0), 1);
+        assert_eq!(feasible_nodes_to_find(99), 99);
+        assert_eq!(feasible_nodes_to_find(100), 100);
+        assert_eq!(feasible_nodes_to_find(1000), 420);
+        assert_eq!(feasible_nodes_to_find(10_000), 500);
+        assert_eq!(feasible_nodes_to_find(0), 1);
     }
 }

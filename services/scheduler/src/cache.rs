@@ -37,7 +37,7 @@ impl Cache {
     pub fn set_node(&mut self, node: Arc<Node>) {
         let mut info = NodeInfo::new(node);
         match self.nodes.get(info.name()) {
-            Some(known) => known.pods().iter().for_each(|pod| info.add_pod(pod.clone())),
+            Some(existing) => existing.pods().iter().for_each(|pod| info.add_pod(pod.clone())),
             None => {
                 let here = self.pods.values().filter(|placed| placed.node == info.name());
                 let mut here: Vec<Arc<PodInfo>> = here.map(|placed| placed.pod.clone()).collect();
@@ -169,7 +169,7 @@ mod tests {
     use crate::testing::{node, pod};
 
     #[test]
-    fn an_assumed_pod_takes_room_until_it_is_confirmed_or_forgotten() {
+    fn an_assumed_pod_counts_until_forgotten() {
         let mut cache = Cache::default();
         cache.set_node(node("n1").build());
         let placed = pod("p").cpu("1").info();
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn room_that_is_made_is_for_the_more_important() {
+    fn nominated_pods_count_against_lower_priorities() {
         let mut cache = Cache::default();
         cache.set_node(node("n1").build());
         cache.nominate(pod("high").cpu("3").priority(9).info(), "n1");
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_finds_the_pods_that_came_before_it() {
+    fn a_new_node_gets_its_cached_pods() {
         let mut cache = Cache::default();
         cache.set_pod(pod("p").cpu("2").on("n1").info());
         cache.set_node(node("n1").build());

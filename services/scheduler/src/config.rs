@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn upstreams_flags_are_taken() {
+    fn accepts_upstream_flags() {
         let config = Config::parse_from([
             "x",
             "--leader-elect=false",
@@ -57,7 +57,7 @@ mod tests {
 
     /// As `getSchedulerCommand` of kubeadm 1.37 writes them.
     #[test]
-    fn kubeadms_flags_are_taken() {
+    fn accepts_kubeadm_flags() {
         let config = Config::parse_from([
             "kube-scheduler",
             "--authentication-kubeconfig=/etc/kubernetes/scheduler.conf",

@@ -25,13 +25,13 @@ pub struct Unschedulable {
 // === impl Unschedulable ===
 
 impl Unschedulable {
-    pub(crate) fn refused(nodes: usize, why: String, plugin: &'static str) -> Self {
+    pub(crate) fn rejected_in_pre_filter(nodes: usize, reason: String, plugin: &'static str) -> Self {
         // Kubernetes appends this to every refusal, from a PostFilter plugin that misses its cycle state.
         let preemption = "not found".to_owned();
-        Self { nodes, refusal: Some(why), plugins: BTreeSet::from([plugin]), preemption, ..Self::default() }
+        Self { nodes, refusal: Some(reason), plugins: BTreeSet::from([plugin]), preemption, ..Self::default() }
     }
 
-    pub(crate) fn nowhere(
+    pub(crate) fn no_feasible_node(
         nodes: usize,
         rejected: BTreeMap<String, (&'static str, Rejection)>,
         narrowing: &[&'static str],
@@ -71,7 +71,7 @@ impl fmt::Display for Unschedulable {
         }
         write!(f, "0/{} nodes are available:", self.nodes)?;
         match &self.refusal {
-            Some(why) => write!(f, " {why}.")?,
+            Some(reason) => write!(f, " {reason}.")?,
             None => {
                 let reasons = self.histogram();
                 if !reasons.is_empty() {

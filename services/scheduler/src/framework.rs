@@ -20,7 +20,7 @@ pub const MAX_SCORE: i64 = 100;
 
 /// The input of one scheduling attempt.
 #[derive(Debug, Clone, Copy)]
-pub struct Ask<'a> {
+pub struct SchedulingInput<'a> {
     /// The pod.
     pub pod: &'a PodInfo,
     /// The cluster.
@@ -28,6 +28,10 @@ pub struct Ask<'a> {
     /// Selects the Pod's sibling replicas: the Pods of its Services and of its controller.
     pub replicas: &'a Selector,
 }
+
+/// The former name of [`SchedulingInput`].
+#[deprecated(note = "renamed to `SchedulingInput`")]
+pub type Ask<'a> = SchedulingInput<'a>;
 
 /// Why a pod can't run on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,8 +44,14 @@ pub struct Rejection {
 
 impl Rejection {
     /// A rejection that preemption cannot resolve.
-    pub fn lasting(reason: impl Into<String>) -> Self {
+    pub fn unresolvable(reason: impl Into<String>) -> Self {
         Self { reasons: vec![reason.into()], preemptible: false }
+    }
+
+    /// The former name of [`Self::unresolvable`].
+    #[deprecated(note = "renamed to `unresolvable`")]
+    pub fn lasting(reason: impl Into<String>) -> Self {
+        Self::unresolvable(reason)
     }
 
     /// A rejection that preemption may resolve.
@@ -111,7 +121,7 @@ pub trait Filter: Send + Sync {
     fn name(&self) -> &'static str;
 
     /// Computes the cycle state (PreFilter).
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a>;
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a>;
 
     /// Whether the event may make a Pod schedulable that this plugin rejected (a queueing hint).
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool;
@@ -137,7 +147,7 @@ pub trait Score: Send + Sync {
     fn name(&self) -> &'static str;
 
     /// Computes the cycle state (PreScore); `None` if all nodes would score the same.
-    fn prepare<'a>(&self, ask: Ask<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>>;
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>>;
 }
 
 /// Scales scores so that the highest is [`MAX_SCORE`]; reversed, the highest becomes 0.

@@ -52,10 +52,10 @@ pub async fn run(context: Context, config: Config) -> Result<(), Error> {
 
     let host_name = trireme_service::hostname()?;
     let settings = claims::Settings::single("trireme-scheduler-0", host_name.clone()).duration(config.claim_duration);
-    let claim = ShardLease::start(&client, settings, &tasks);
-    let _scheduler = driver::Scheduler::start(driver::Parts {
+    let lease = ShardLease::start(&client, settings, &tasks);
+    let _scheduler = driver::Scheduler::start(driver::Dependencies {
         client: client.clone(),
-        claim,
+        lease,
         clock: Clock::system(),
         tasks: tasks.clone(),
         scheduler_name: config.scheduler_name,

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use trireme_machinery::labels::Selector;
 
 use crate::diagnosis::Unschedulable;
-use crate::framework::{Ask, Prepared, Rejection};
+use crate::framework::{Prepared, Rejection, SchedulingInput};
 use crate::model::{NodeInfo, PodInfo};
 use crate::plugins::Profile;
 
@@ -47,26 +47,26 @@ pub struct Victims {
 }
 
 /// Selects the victims.
-pub fn find(profile: &Profile, ask: Ask<'_>, found: &Unschedulable, budgets: &[Budget]) -> Outcome {
-    let told = |message: String| Outcome { message: format!("preemption: {message}"), victims: None };
-    if !ask.pod.may_preempt() {
-        return told("not eligible due to preemptionPolicy=Never.".to_owned());
+pub fn find(profile: &Profile, input: SchedulingInput<'_>, found: &Unschedulable, budgets: &[Budget]) -> Outcome {
+    let no_victims = |message: String| Outcome { message: format!("preemption: {message}"), victims: None };
+    if !input.pod.may_preempt() {
+        return no_victims("not eligible due to preemptionPolicy=Never.".to_owned());
     }
-    if is_waiting_for_victims(ask, found) {
-        return told("not eligible due to a terminating pod on the nominated node.".to_owned());
+    if is_waiting_for_victims(input, found) {
+        return no_victims("not eligible due to a terminating pod on the nominated node.".to_owned());
     }
     let mut candidates = Vec::new();
     let mut failures = BTreeMap::new();
     for (name, rejection) in &found.rejections {
-        let Some(node) = ask.snapshot.node(name).filter(|_| rejection.preemptible) else { continue };
-        match victims_on(profile, ask, node, budgets) {
+        let Some(node) = input.snapshot.node(name).filter(|_| rejection.preemptible) else { continue };
+        match victims_on(profile, input, node, budgets) {
             Ok(victims) => candidates.push(victims),
             Err(rejection) => {
                 failures.insert(name.clone(), rejection);
             }
         }
     }
-    match candidates.into_iter().min_by_key(Victims::harm) {
+    match candidates.into_iter().min_by_key(Victims::cost) {
         Some(victims) => Outcome {
             message: format!(
                 "preemption: found a potential placement for pod on node {}, preempting {} victims",
@@ -76,23 +76,23 @@ pub fn find(profile: &Profile, ask: Ask<'_>, found: &Unschedulable, budgets: &[B
             victims: Some(victims),
         },
         None => {
-            let nowhere = Unschedulable {
+            let unschedulable = Unschedulable {
                 nodes: found.nodes,
                 rejections: failures,
                 absent: Some("Preemption is not helpful for scheduling".to_owned()),
                 ..Unschedulable::default()
             };
-            told(nowhere.to_string())
+            no_victims(unschedulable.to_string())
         }
     }
 }
 
 /// Whether the victims of an earlier attempt are still terminating.
-fn is_waiting_for_victims(ask: Ask<'_>, found: &Unschedulable) -> bool {
-    let name = ask.pod.nominated_node();
-    let given_up = found.rejections.get(name).is_some_and(|rejection| !rejection.preemptible);
-    let Some(node) = ask.snapshot.node(name).filter(|_| !given_up) else { return false };
-    node.pods().iter().any(|pod| pod.priority() < ask.pod.priority() && is_preempted(pod))
+fn is_waiting_for_victims(input: SchedulingInput<'_>, found: &Unschedulable) -> bool {
+    let name = input.pod.nominated_node();
+    let unresolvable = found.rejections.get(name).is_some_and(|rejection| !rejection.preemptible);
+    let Some(node) = input.snapshot.node(name).filter(|_| !unresolvable) else { return false };
+    node.pods().iter().any(|pod| pod.priority() < input.pod.priority() && is_preempted(pod))
 }
 
 fn is_preempted(pod: &PodInfo) -> bool {
@@ -105,19 +105,24 @@ fn is_preempted(pod: &PodInfo) -> bool {
         })
 }
 
-fn victims_on(profile: &Profile, ask: Ask<'_>, node: &NodeInfo, budgets: &[Budget]) -> Result<Victims, Rejection> {
-    let mut lesser: Vec<Arc<PodInfo>> =
-        node.pods().iter().filter(|pod| pod.priority() < ask.pod.priority()).cloned().collect();
-    if lesser.is_empty() {
-        return Err(Rejection::lasting("No preemption victims found for incoming pod"));
+fn victims_on(
+    profile: &Profile,
+    input: SchedulingInput<'_>,
+    node: &NodeInfo,
+    budgets: &[Budget],
+) -> Result<Victims, Rejection> {
+    let mut lower_priority: Vec<Arc<PodInfo>> =
+        node.pods().iter().filter(|pod| pod.priority() < input.pod.priority()).cloned().collect();
+    if lower_priority.is_empty() {
+        return Err(Rejection::unresolvable("No preemption victims found for incoming pod"));
     }
     let mut without = node.clone();
-    for pod in &lesser {
+    for pod in &lower_priority {
         without.remove_pod(pod.uid());
     }
-    fits(profile, ask, &without)?;
-    lesser.sort_by_key(|pod| importance(pod));
-    let (protected, free) = by_budget(lesser, budgets);
+    fits(profile, input, &without)?;
+    lower_priority.sort_by_key(|pod| importance(pod));
+    let (protected, free) = by_budget(lower_priority, budgets);
     let mut victims = Vec::new();
     let mut violations = 0;
     for (pod, is_protected) in
@@ -125,7 +130,7 @@ fn victims_on(profile: &Profile, ask: Ask<'_>, node: &NodeInfo, budgets: &[Budge
     {
         let mut with = without.clone();
         with.add_pod(pod.clone());
-        if fits(profile, ask, &with).is_ok() {
+        if fits(profile, input, &with).is_ok() {
             without = with;
         } else {
             violations += usize::from(is_protected);
@@ -160,14 +165,14 @@ fn by_budget(pods: Vec<Arc<PodInfo>>, budgets: &[Budget]) -> (Vec<Arc<PodInfo>>,
 }
 
 /// Whether the Pod passes the filters on this hypothetical node.
-fn fits(profile: &Profile, ask: Ask<'_>, node: &NodeInfo) -> Result<(), Rejection> {
-    let snapshot = ask.snapshot.with_node(node.clone());
-    let ask = Ask { snapshot: &snapshot, ..ask };
+fn fits(profile: &Profile, input: SchedulingInput<'_>, node: &NodeInfo) -> Result<(), Rejection> {
+    let snapshot = input.snapshot.with_node(node.clone());
+    let input = SchedulingInput { snapshot: &snapshot, ..input };
     for filter in &profile.filters {
-        match filter.prepare(ask) {
+        match filter.prepare(input) {
             Prepared::Skip => {}
             Prepared::Check(check) | Prepared::Only(_, check) => check.check(node)?,
-            Prepared::Refuse(why) => return Err(Rejection::lasting(why)),
+            Prepared::Refuse(reason) => return Err(Rejection::unresolvable(reason)),
         }
     }
     Ok(())
@@ -178,7 +183,7 @@ fn fits(profile: &Profile, ask: Ask<'_>, node: &NodeInfo) -> Result<(), Rejectio
 impl Victims {
     /// The cost of these evictions, compared in order: violated budgets, the highest priority, the sum of priorities, the
     /// number of victims, and how long they have run.
-    fn harm(&self) -> (usize, i32, i64, usize, Reverse<Option<Timestamp>>) {
+    fn cost(&self) -> (usize, i32, i64, usize, Reverse<Option<Timestamp>>) {
         let highest = self.pods.first().map_or(i32::MIN, |pod| pod.priority());
         let sum = self.pods.iter().map(|pod| i64::from(pod.priority()) - i64::from(i32::MIN)).sum();
         let oldest = self.pods.iter().filter(|pod| pod.priority() == highest).filter_map(|pod| pod.start_time()).min();
@@ -204,17 +209,17 @@ mod tests {
         nodes.into_iter().for_each(|node| cache.set_node(node.build()));
         pods.into_iter().for_each(|pod| cache.set_pod(pod.info()));
         let (snapshot, wanted, replicas) = (cache.snapshot(), wanted.info(), Selector::everything());
-        let ask = Ask { pod: &wanted, snapshot: &snapshot, replicas: &replicas };
+        let input = SchedulingInput { pod: &wanted, snapshot: &snapshot, replicas: &replicas };
         let profile = Profile::default();
-        let mut nowhere = algorithm::filter(&profile, ask, &mut 0).unwrap_err();
-        let outcome = find(&profile, ask, &nowhere, budgets);
-        nowhere.preemption = outcome.message;
+        let mut unschedulable = algorithm::filter(&profile, input, &mut 0).unwrap_err();
+        let outcome = find(&profile, input, &unschedulable, budgets);
+        unschedulable.preemption = outcome.message;
         let victims = outcome.victims.map_or(Vec::new(), |v| v.pods.iter().map(|pod| pod.name().to_owned()).collect());
-        (nowhere.to_string(), victims)
+        (unschedulable.to_string(), victims)
     }
 
     #[test]
-    fn without_lesser_pods_nobody_goes() {
+    fn no_victims_without_lower_priority_pods() {
         let (message, victims) = preempt(vec![node("n1")], vec![pod("v").cpu("3").on("n1")], pod("p").cpu("3"), &[]);
         assert_eq!(
             message,
@@ -225,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_pod_stands_in_the_way_of_is_not_helped() {
+    fn unresolvable_rejections_are_not_preempted() {
         let selected = pod("p").priority(1000).set(&["spec", "nodeSelector"], json!({"disk": "ssd"}));
         let (message, _) = preempt(vec![node("n1")], vec![pod("v").priority(100).on("n1")], selected, &[]);
         assert_eq!(
@@ -247,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_important_and_the_fewest_go() {
+    fn selects_the_fewest_and_lowest_priority_victims() {
         let running = vec![
             pod("a").cpu("2").priority(100).on("n1"),
             pod("b").cpu("2").priority(500).on("n1"),
@@ -263,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn budgets_are_kept_where_it_is_possible() {
+    fn respects_disruption_budgets_if_possible() {
         let running = || {
             vec![pod("a").label("app", "db").cpu("4").priority(100).on("n1"), pod("b").cpu("4").priority(500).on("n2")]
         };
@@ -276,8 +281,8 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_waits_for_its_victims_takes_no_more() {
-        let going = pod("v")
+    fn a_pod_with_terminating_victims_preempts_no_more() {
+        let terminating = pod("v")
             .cpu("3")
             .priority(1)
             .on("n1")
@@ -287,14 +292,14 @@ mod tests {
                 json!([{"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}]),
             );
         let wanted = pod("p").cpu("3").priority(1000).set(&["status", "nominatedNodeName"], "n1".into());
-        let (message, victims) = preempt(vec![node("n1")], vec![going], wanted, &[]);
+        let (message, victims) = preempt(vec![node("n1")], vec![terminating], wanted, &[]);
         assert!(victims.is_empty());
         assert_eq!(
             message,
             "0/1 nodes are available: 1 Insufficient cpu. preemption: not eligible due to a terminating pod on the nominated node."
         );
-        let modest = pod("p").cpu("3").priority(1000).set(&["spec", "preemptionPolicy"], "Never".into());
-        let (message, _) = preempt(vec![node("n1")], vec![pod("v").cpu("3").on("n1")], modest, &[]);
+        let non_preempting = pod("p").cpu("3").priority(1000).set(&["spec", "preemptionPolicy"], "Never".into());
+        let (message, _) = preempt(vec![node("n1")], vec![pod("v").cpu("3").on("n1")], non_preempting, &[]);
         assert_eq!(
             message,
             "0/1 nodes are available: 1 Insufficient cpu. preemption: not eligible due to preemptionPolicy=Never."

@@ -11,31 +11,31 @@ use trireme_telemetry::attributes::{NAMESPACE, NODE, OBJECT, POD_UID};
 use super::{Scheduler, SharedPod, replicas, report};
 use crate::algorithm::{self, CycleState};
 use crate::diagnosis::Unschedulable;
-use crate::framework::{Ask, Reservation};
+use crate::framework::{Reservation, SchedulingInput};
 use crate::model::{NodeInfo, selector};
 use crate::preemption::{self, Budget, Victims};
-use crate::queue::Waiting;
+use crate::queue::QueuedPod;
 
 /// The node for a Pod, and what the plugins must set aside there.
 type Choice = (String, Vec<Box<dyn Reservation>>);
 
 impl Scheduler {
-    pub(super) fn attempt(&mut self, waiting: Waiting) {
-        let began = Instant::now();
+    pub(super) fn attempt(&mut self, waiting: QueuedPod) {
+        let started = Instant::now();
         let pod = waiting.pod.clone();
         let span = self.span(&waiting);
         let placed = span.in_scope(|| self.place(&pod));
-        metrics::histogram!("scheduler_scheduling_algorithm_duration_seconds").record(began.elapsed().as_secs_f64());
+        metrics::histogram!("scheduler_scheduling_algorithm_duration_seconds").record(started.elapsed().as_secs_f64());
         match placed {
             Ok((node, reservations)) => {
-                attempted("scheduled");
+                record_attempt("scheduled");
                 let _entered = span.entered();
                 let _reserve = trireme_telemetry::span("reserve").attribute(NODE, node.clone()).start();
                 self.reserve(waiting, node, reservations);
             }
-            Err((why, victims)) => {
-                attempted("unschedulable");
-                let message = why.to_string();
+            Err((reason, victims)) => {
+                record_attempt("unschedulable");
+                let message = reason.to_string();
                 span.fail(message.clone());
                 tracing::debug!(pod = %pod.key(), "{message}");
                 if let Some(victims) = &victims {
@@ -43,15 +43,15 @@ impl Scheduler {
                 }
                 let _entered = span.entered();
                 self.report_failure(&pod, report::Reason::Unschedulable, message, victims);
-                self.queue.failed(waiting, why.plugins, Instant::now());
+                self.queue.failed(waiting, reason.plugins, Instant::now());
             }
         }
     }
 
     /// The span `schedule <pod>`, a child of the write that queued the Pod.
-    fn span(&self, waiting: &Waiting) -> tracing::Span {
-        let now = i64::try_from(self.parts.clock.now().as_nanosecond()).unwrap_or(i64::MAX);
-        let (parent, links) = wake::parent(&waiting.wakes, &waiting.reacted, now, self.parts.trace_window);
+    fn span(&self, waiting: &QueuedPod) -> tracing::Span {
+        let now = i64::try_from(self.deps.clock.now().as_nanosecond()).unwrap_or(i64::MAX);
+        let (parent, links) = wake::parent(&waiting.wakes, &waiting.reacted, now, self.deps.trace_window);
         trireme_telemetry::span(format!("schedule {}", waiting.pod.key()))
             .parent(parent)
             .links(&links)
@@ -66,46 +66,46 @@ impl Scheduler {
     fn place(&mut self, pod: &SharedPod) -> Result<Choice, (Box<Unschedulable>, Option<Victims>)> {
         let replicas = replicas::of(pod, &self.informers);
         let snapshot = self.cache.snapshot_for(pod);
-        let ask = Ask { pod, snapshot: &snapshot, replicas: &replicas };
+        let input = SchedulingInput { pod, snapshot: &snapshot, replicas: &replicas };
         let filter = trireme_telemetry::span("filter").attribute("nodes", snapshot.nodes().len() as i64).start();
         let filtered = filter.in_scope(|| {
-            let state = CycleState::new(&self.profile, ask)?;
+            let state = CycleState::new(&self.profile, input)?;
             state.filter(&mut self.start).map(|feasible| (state, feasible))
         });
         let (state, feasible) = match filtered {
             Ok(found) => found,
-            Err(mut nowhere) => {
-                let victims = self.preempt(ask, &mut nowhere);
-                return Err((nowhere, victims));
+            Err(mut unschedulable) => {
+                let victims = self.preempt(input, &mut unschedulable);
+                return Err((unschedulable, victims));
             }
         };
         drop(filter);
         let score = trireme_telemetry::span("score").attribute("nodes", feasible.nodes.len() as i64).start();
-        let node = score.in_scope(|| self.choose(ask, &feasible.nodes));
+        let node = score.in_scope(|| self.choose(input, &feasible.nodes));
         Ok((node.name().to_owned(), state.reservations(node)))
     }
 
     /// The Pod's nominated node if it is feasible, and otherwise the one with the highest score.
-    fn choose<'a>(&mut self, ask: Ask<'a>, feasible: &[&'a NodeInfo]) -> &'a NodeInfo {
-        let nominated = feasible.iter().find(|node| node.name() == ask.pod.nominated_node());
+    fn choose<'a>(&mut self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> &'a NodeInfo {
+        let nominated = feasible.iter().find(|node| node.name() == input.pod.nominated_node());
         match nominated {
             Some(node) => node,
-            None => algorithm::score(&self.profile, ask, feasible, self.ties.as_mut()),
+            None => algorithm::score(&self.profile, input, feasible, self.ties.as_mut()),
         }
     }
 
-    fn preempt(&self, ask: Ask<'_>, nowhere: &mut Unschedulable) -> Option<Victims> {
-        if nowhere.no_nodes() || nowhere.refusal.is_some() {
+    fn preempt(&self, input: SchedulingInput<'_>, unschedulable: &mut Unschedulable) -> Option<Victims> {
+        if unschedulable.no_nodes() || unschedulable.refusal.is_some() {
             return None;
         }
         let budgets: Vec<Budget> = self.informers.budgets.store().list().iter().map(budget_of).collect();
-        let outcome = preemption::find(&self.profile, ask, nowhere, &budgets);
-        nowhere.preemption = outcome.message;
+        let outcome = preemption::find(&self.profile, input, unschedulable, &budgets);
+        unschedulable.preemption = outcome.message;
         outcome.victims
     }
 }
 
-pub(super) fn attempted(result: &'static str) {
+pub(super) fn record_attempt(result: &'static str) {
     metrics::counter!("scheduler_schedule_attempts_total", "result" => result).increment(1);
 }
 

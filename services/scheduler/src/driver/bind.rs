@@ -16,7 +16,7 @@ pub(super) const LEASE_LOST: &str = "the scheduler lost its lease";
 
 pub(super) struct Binder {
     pub(super) client: Client,
-    pub(super) claim: ShardLease,
+    pub(super) lease: ShardLease,
     /// The lease under which the node was chosen. It is never refreshed: under a later lease, the node's resources may
     /// belong to another Pod.
     pub(super) fence: Fence,
@@ -26,8 +26,8 @@ pub(super) struct Binder {
 /// Why a pod was not bound.
 pub(super) struct Failure {
     /// The Pod has been deleted.
-    pub(super) gone: bool,
-    pub(super) why: String,
+    pub(super) pod_deleted: bool,
+    pub(super) reason: String,
 }
 
 impl Binder {
@@ -41,7 +41,7 @@ impl Binder {
                 self.recorder.event(pod.pod.as_ref(), None, EventType::Normal, ("Scheduled", "Binding"), text);
                 tracing::info!(pod = %pod.key(), node, "bound pod to node");
             }
-            Err(failure) => span.fail(failure.why.clone()),
+            Err(failure) => span.fail(failure.reason.clone()),
         }
         bound
     }
@@ -53,25 +53,25 @@ impl Binder {
             "target": {"kind": "Node", "name": node},
         });
         let pods = self.client.namespaced::<Pod>(pod.namespace());
-        let held = || self.claim.holdings().epoch(0);
+        let held = || self.lease.holdings().epoch(0);
         let (pods, binding) = (&pods, &binding);
         let write = || {
             let fence = self.fence.clone();
             let request = pods.create_subresource(pod.name(), "binding", binding);
             async move { context::fenced(fence, request).await.map(drop) }
         };
-        match until_known(self.fence.epoch, held, write).await {
+        match retry_until_known(self.fence.epoch, held, write).await {
             Ok(()) => Ok(()),
-            Err(Stopped::ClaimLost) => Err(failed(LEASE_LOST)),
-            Err(Stopped::Refused { error, repeated }) => {
+            Err(Stopped::LeaseLost) => Err(failed(LEASE_LOST)),
+            Err(Stopped::Rejected { error, retried }) => {
                 if error.is_claim_lost() {
-                    self.claim.doubt();
+                    self.lease.doubt();
                 }
                 // An earlier attempt without a response may have succeeded.
-                if repeated && error.is_conflict() {
+                if retried && error.is_conflict() {
                     return self.confirm(pod, node, error).await;
                 }
-                Err(Failure { gone: error.is_not_found(), why: error.to_string() })
+                Err(Failure { pod_deleted: error.is_not_found(), reason: error.to_string() })
             }
         }
     }
@@ -81,11 +81,11 @@ impl Binder {
         let found = self.client.namespaced::<Pod>(pod.namespace()).get(pod.name()).await;
         match found {
             Ok(found) if found.metadata.uid.as_deref() != Some(pod.uid()) => {
-                Err(Failure { gone: true, why: "the pod was deleted and recreated".to_owned() })
+                Err(Failure { pod_deleted: true, reason: "the pod was deleted and recreated".to_owned() })
             }
             Ok(found) if found.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(node) => Ok(()),
             Ok(_) => Err(failed(conflict.to_string())),
-            Err(error) => Err(Failure { gone: error.is_not_found(), why: error.to_string() }),
+            Err(error) => Err(Failure { pod_deleted: error.is_not_found(), reason: error.to_string() }),
         }
     }
 }
@@ -94,34 +94,34 @@ impl Binder {
 #[derive(Debug)]
 enum Stopped {
     /// The lease was lost, or has a new epoch.
-    ClaimLost,
-    /// The server rejected it; `repeated` if an earlier attempt got no response.
-    Refused { error: Error, repeated: bool },
+    LeaseLost,
+    /// The server rejected it; `retried` if an earlier attempt got no response.
+    Rejected { error: Error, retried: bool },
 }
 
 /// Retries a write until its outcome is known, as long as the lease has the given epoch.
-async fn until_known<F: Future<Output = Result<(), Error>>>(
+async fn retry_until_known<F: Future<Output = Result<(), Error>>>(
     epoch: i64,
     held: impl Fn() -> Option<i64>,
     write: impl Fn() -> F,
 ) -> Result<(), Stopped> {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
-    let mut repeated = false;
+    let mut retried = false;
     while held() == Some(epoch) {
         match write().await {
             Ok(()) => return Ok(()),
             Err(error) if error.is_outcome_unknown() => {
-                repeated = true;
+                retried = true;
                 tokio::time::sleep(backoff.wait()).await;
             }
-            Err(error) => return Err(Stopped::Refused { error, repeated }),
+            Err(error) => return Err(Stopped::Rejected { error, retried }),
         }
     }
-    Err(Stopped::ClaimLost)
+    Err(Stopped::LeaseLost)
 }
 
-pub(super) fn failed(why: impl Into<String>) -> Failure {
-    Failure { gone: false, why: why.into() }
+pub(super) fn failed(reason: impl Into<String>) -> Failure {
+    Failure { pod_deleted: false, reason: reason.into() }
 }
 
 #[cfg(test)]
@@ -143,7 +143,7 @@ mod tests {
             tries.set(tries.get() + 1);
             std::future::ready(if tries.get() < 3 { Err(unknown()) } else { Ok(()) })
         };
-        until_known(5, || Some(5), write).await.unwrap();
+        retry_until_known(5, || Some(5), write).await.unwrap();
         assert_eq!(tries.get(), 3);
     }
 
@@ -156,7 +156,7 @@ mod tests {
             epoch.set(6);
             std::future::ready(Err(unknown()))
         };
-        assert!(matches!(until_known(5, || Some(epoch.get()), write).await, Err(Stopped::ClaimLost)));
+        assert!(matches!(retry_until_known(5, || Some(epoch.get()), write).await, Err(Stopped::LeaseLost)));
         assert_eq!(tries.get(), 1);
     }
 }

@@ -10,20 +10,20 @@ use tracing::Instrument as _;
 use trireme_client::{Wakes, context};
 use trireme_telemetry::SpanExt as _;
 
-use super::attempt::attempted;
+use super::attempt::record_attempt;
 use super::bind::{Binder, Failure, LEASE_LOST, failed};
 use super::inputs::Report;
 use super::{Scheduler, report};
 use crate::framework::{Permit, Reservation};
 use crate::hints::ClusterEvent;
-use crate::queue::Waiting;
+use crate::queue::QueuedPod;
 
 /// Kubernetes' default `bindTimeoutSeconds`.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A Pod that is assumed on a node, with what plugins have reserved for it.
 pub(super) struct Placement {
-    waiting: Waiting,
+    waiting: QueuedPod,
     node: String,
     reservations: Vec<Box<dyn Reservation>>,
     /// The lease epoch under which the node was chosen. Under a later one, its resources may belong to another Pod.
@@ -34,7 +34,7 @@ pub(super) struct Placement {
 
 impl Scheduler {
     /// Reserves the node's resources and the plugins' for the Pod, and starts its binding cycle.
-    pub(super) fn reserve(&mut self, waiting: Waiting, node: String, reservations: Vec<Box<dyn Reservation>>) {
+    pub(super) fn reserve(&mut self, waiting: QueuedPod, node: String, reservations: Vec<Box<dyn Reservation>>) {
         self.cache.assume(waiting.pod.clone(), &node);
         reservations.iter().for_each(|reservation| reservation.reserve(&mut self.cache));
         let (epoch, span, deadline) = (self.leading, tracing::Span::current(), Instant::now() + PERMIT_TIMEOUT);
@@ -46,7 +46,7 @@ impl Scheduler {
         let Some(fence) = self.fence(&placement.waiting.pod) else {
             return self.unreserve(*placement, failed(LEASE_LOST));
         };
-        let client = &self.parts.client;
+        let client = &self.deps.client;
         let steps: Vec<_> = placement.reservations.iter().map(|one| (one.plugin(), one.pre_bind(client))).collect();
         let span = placement.span.in_scope(|| trireme_telemetry::span("pre-bind").start());
         let writes = async move {
@@ -76,7 +76,7 @@ impl Scheduler {
             match self.permit(&placement) {
                 Permit::Allow if self.has_bind_slot() => self.bind(placement),
                 Permit::Allow | Permit::Wait => self.awaiting_permit.push_back(placement),
-                Permit::Deny(why) => self.unreserve(*placement, failed(why)),
+                Permit::Deny(reason) => self.unreserve(*placement, failed(reason)),
             }
         }
     }
@@ -94,12 +94,12 @@ impl Scheduler {
         };
         let mut permit = Permit::Allow;
         for reservation in &placement.reservations {
-            let denied = |why: &str| Permit::Deny(plugin_failure(reservation.plugin(), why));
+            let denied = |reason: &str| Permit::Deny(plugin_failure(reservation.plugin(), reason));
             match reservation.permit(&self.cache, node) {
                 Permit::Allow => {}
                 Permit::Wait if Instant::now() < placement.deadline => permit = Permit::Wait,
                 Permit::Wait => return denied("binding volumes: context deadline exceeded"),
-                Permit::Deny(why) => return denied(&why),
+                Permit::Deny(reason) => return denied(&reason),
             }
         }
         permit
@@ -109,8 +109,8 @@ impl Scheduler {
         let Some(fence) = self.fence(&placement.waiting.pod) else {
             return self.unreserve(*placement, failed(LEASE_LOST));
         };
-        let (client, claim) = (self.parts.client.clone(), self.parts.claim.clone());
-        let binder = Binder { client, claim, fence, recorder: self.recorder.clone() };
+        let (client, lease) = (self.deps.client.clone(), self.deps.lease.clone());
+        let binder = Binder { client, lease, fence, recorder: self.recorder.clone() };
         let (pod, node, span) = (placement.waiting.pod.clone(), placement.node.clone(), placement.span.clone());
         self.write_in_slot(async move { Report::Bound(placement, binder.bind(&pod, &node).instrument(span).await) });
     }
@@ -119,7 +119,7 @@ impl Scheduler {
         self.bindings -= 1;
         match result {
             Ok(()) => {
-                let Waiting { pod, since, .. } = &placement.waiting;
+                let QueuedPod { pod, since, .. } = &placement.waiting;
                 metrics::histogram!("scheduler_pod_scheduling_sli_duration_seconds")
                     .record(since.elapsed().as_secs_f64());
                 self.queue.done(pod.uid());
@@ -140,25 +140,25 @@ impl Scheduler {
     /// Releases what the Pod had reserved, wakes the Pods that can use it, and requeues the Pod unless it is gone.
     fn unreserve(&mut self, placement: Placement, failure: Failure) {
         let Placement { waiting, node, reservations, span, .. } = placement;
-        let (pod, Failure { gone, why }) = (waiting.pod.clone(), failure);
-        attempted("error");
-        span.fail(why.clone());
+        let (pod, Failure { pod_deleted, reason }) = (waiting.pod.clone(), failure);
+        record_attempt("error");
+        span.fail(reason.clone());
         reservations.iter().rev().for_each(|reservation| reservation.unreserve(&mut self.cache));
         let bound_meanwhile = self.cache.pod(pod.uid()).is_some() && !self.cache.is_assumed(pod.uid());
         self.cache.forget(pod.uid());
         let released = ClusterEvent::PodGone { pod: pod.clone(), node: self.cache.node(&node).cloned() };
-        self.happened(&released, &Wakes::default());
-        if gone || bound_meanwhile {
+        self.requeue_on(&released, &Wakes::default());
+        if pod_deleted || bound_meanwhile {
             return self.queue.done(pod.uid());
         }
         let Some(pod) = self.queue.errored(waiting, Instant::now()) else { return };
         self.nominated(&pod);
-        tracing::warn!(pod = %pod.key(), "failed to bind: {why}");
-        span.in_scope(|| self.report_failure(&pod, report::Reason::SchedulerError, why, None));
+        tracing::warn!(pod = %pod.key(), "failed to bind: {reason}");
+        span.in_scope(|| self.report_failure(&pod, report::Reason::SchedulerError, reason, None));
     }
 }
 
 /// Kubernetes waits for volumes within PreBind, so its messages name that phase for Permit too.
-fn plugin_failure(plugin: &str, why: &str) -> String {
-    format!("running PreBind plugin {plugin:?}: {why}")
+fn plugin_failure(plugin: &str, reason: &str) -> String {
+    format!("running PreBind plugin {plugin:?}: {reason}")
 }

@@ -10,7 +10,7 @@ use trireme_client::{Event, ShardLease, Wakes};
 
 use super::bind::Failure;
 use super::binding_cycle::Placement;
-use super::feed::Informers;
+use super::informers::Informers;
 use crate::hints::StorageEvent;
 use crate::model::SlimPod;
 
@@ -32,7 +32,7 @@ pub(super) enum Input {
 /// The results of tasks.
 pub(super) enum Report {
     /// All informers have caught up with the lease of this epoch.
-    Fresh(i64),
+    Synced(i64),
     /// The PreBind writes have finished.
     PreBound(Box<Placement>, Result<(), Failure>),
     /// The binding has been written or has failed.

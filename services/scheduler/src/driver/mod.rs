@@ -9,7 +9,7 @@
 mod attempt;
 mod bind;
 mod binding_cycle;
-mod feed;
+mod informers;
 mod inputs;
 mod replicas;
 mod report;
@@ -36,17 +36,17 @@ use crate::plugins::Profile;
 use crate::queue::Queue;
 
 use binding_cycle::Placement;
-use feed::Informers;
+use informers::Informers;
 use inputs::{Input, Inputs, Report};
 
 /// The maximum number of bindings in flight, and the capacity of the channel for their results.
-const BINDINGS: usize = 100;
+const MAX_BINDINGS: usize = 100;
 
 /// The actor's dependencies and settings.
 #[derive(Clone)]
-pub(crate) struct Parts {
+pub(crate) struct Dependencies {
     pub(crate) client: Client,
-    pub(crate) claim: ShardLease,
+    pub(crate) lease: ShardLease,
     pub(crate) clock: Clock,
     pub(crate) tasks: Tasks,
     pub(crate) scheduler_name: String,
@@ -55,7 +55,7 @@ pub(crate) struct Parts {
 }
 
 pub(crate) struct Scheduler {
-    parts: Parts,
+    deps: Dependencies,
     informers: Informers,
     recorder: SeriesRecorder,
     profile: Profile,
@@ -111,17 +111,17 @@ impl Handler<Input> for Scheduler {
 
 impl Scheduler {
     /// Starts the informers and the actor, which runs until its address is dropped.
-    pub(crate) fn start(parts: Parts) -> Address<Self> {
-        let informers = Informers::start(&parts.client, &parts.tasks);
-        let instance = format!("{}-{}", parts.scheduler_name, parts.host_name);
-        let recorder = SeriesRecorder::new(&parts.client, &parts.scheduler_name, &instance, &parts.clock, &parts.tasks);
+    pub(crate) fn start(deps: Dependencies) -> Address<Self> {
+        let informers = Informers::start(&deps.client, &deps.tasks);
+        let instance = format!("{}-{}", deps.scheduler_name, deps.host_name);
+        let recorder = SeriesRecorder::new(&deps.client, &deps.scheduler_name, &instance, &deps.clock, &deps.tasks);
         let (runtime, writes) = (Handle::current(), TaskTracker::new());
         // A closed tracker still accepts tasks, and can be waited for whenever it is empty.
         writes.close();
         let factory = move || {
-            let (reports, results) = mpsc::channel(BINDINGS);
+            let (reports, results) = mpsc::channel(MAX_BINDINGS);
             Self {
-                parts: parts.clone(),
+                deps: deps.clone(),
                 informers: informers.clone(),
                 recorder: recorder.clone(),
                 profile: Profile::default(),
@@ -133,7 +133,7 @@ impl Scheduler {
                 leading: None,
                 bindings: 0,
                 awaiting_permit: VecDeque::new(),
-                inputs: Inputs::subscribe(&parts.claim, &informers, results),
+                inputs: Inputs::subscribe(&deps.lease, &informers, results),
                 reports,
                 next_due: Timer::default(),
                 runtime: runtime.clone(),
@@ -156,7 +156,7 @@ impl Scheduler {
     }
 
     fn has_bind_slot(&self) -> bool {
-        self.bindings < BINDINGS
+        self.bindings < MAX_BINDINGS
     }
 
     fn can_schedule(&self) -> bool {
@@ -174,13 +174,13 @@ impl Scheduler {
     /// Runs a task on the service's runtime, so that its requests do not share the actor's thread.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let _runtime = self.runtime.enter();
-        self.parts.tasks.spawn(name, task);
+        self.deps.tasks.spawn(name, task);
     }
 
     /// Pauses when the lease is lost. After acquiring it, scheduling starts once `settled` has completed and the informers
     /// have caught up.
     fn lease_changed(&mut self, settled: impl Future<Output = ()> + Send + 'static) {
-        let held = self.parts.claim.holdings().epoch(0);
+        let held = self.deps.lease.holdings().epoch(0);
         if std::mem::replace(&mut self.held, held) == held {
             return;
         }
@@ -195,7 +195,7 @@ impl Scheduler {
             self.spawn("informer-sync", async move {
                 settled.await;
                 informers.refresh().await;
-                let _ = reports.send(Report::Fresh(epoch)).await;
+                let _ = reports.send(Report::Synced(epoch)).await;
             });
         }
     }
@@ -203,13 +203,13 @@ impl Scheduler {
     /// The fence for writes about a Pod. `None` if the lease was lost, even if it has been acquired again: a decision of one
     /// epoch must not be written in another.
     fn fence(&self, pod: &SharedPod) -> Option<Fence> {
-        let hold = self.parts.claim.enter("")?;
+        let hold = self.deps.lease.enter("")?;
         (Some(hold.epoch()) == self.leading).then(|| hold.fence("scheduler", &pod.key().to_string()))
     }
 
     fn report(&mut self, report: Report) {
         match report {
-            Report::Fresh(epoch) => {
+            Report::Synced(epoch) => {
                 if self.held == Some(epoch) {
                     tracing::info!(epoch, "started scheduling");
                     self.leading = Some(epoch);

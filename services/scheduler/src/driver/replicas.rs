@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use trireme_client::ObjectKey;
 use trireme_machinery::labels::Selector;
 
-use super::feed::Informers;
+use super::informers::Informers;
 use crate::model::{PodInfo, selector};
 
 /// The selector of a pod's replicas; empty where it has none.

@@ -12,7 +12,7 @@ use super::{Scheduler, SharedPod};
 use crate::preemption::Victims;
 
 /// The maximum length of an Event's note.
-const LONGEST_EVENT: usize = 1024;
+const MAX_NOTE_LENGTH: usize = 1024;
 
 /// Why a pod has no node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,16 +36,16 @@ impl Scheduler {
     /// Reports a failed attempt and evicts its victims, without waiting for the writes.
     pub(super) fn report_failure(&self, pod: &SharedPod, reason: Reason, message: String, victims: Option<Victims>) {
         let what = ("FailedScheduling", "Scheduling");
-        self.recorder.event(pod.pod.as_ref(), None, EventType::Warning, what, shortened(&message));
+        self.recorder.event(pod.pod.as_ref(), None, EventType::Warning, what, truncate_note(&message));
         let nominated = victims.as_ref().map(|victims| victims.node.clone());
-        let patch = status_patch(pod, reason, &message, nominated.as_deref(), self.parts.clock.now());
+        let patch = status_patch(pod, reason, &message, nominated.as_deref(), self.deps.clock.now());
         if patch.is_none() && victims.is_none() {
             return;
         }
         let Some(fence) = self.fence(pod) else { return };
-        let (client, recorder, pod) = (self.parts.client.clone(), self.recorder.clone(), pod.clone());
-        let name = self.parts.scheduler_name.clone();
-        let now = self.parts.clock.now();
+        let (client, recorder, pod) = (self.deps.client.clone(), self.recorder.clone(), pod.clone());
+        let name = self.deps.scheduler_name.clone();
+        let now = self.deps.clock.now();
         let writes = async move {
             if let Some(patch) = patch {
                 let pods = client.namespaced::<Pod>(pod.namespace());
@@ -92,19 +92,21 @@ fn status_patch(
     nominated: Option<&str>,
     now: Timestamp,
 ) -> Option<Value> {
-    let known = condition(pod, "PodScheduled");
+    let existing = condition(pod, "PodScheduled");
     let generation = pod.pod.metadata.generation;
-    let is_current = known.is_some_and(|known| {
-        known.status == "False"
-            && known.reason.as_deref() == Some(reason.as_str())
-            && known.message.as_deref() == Some(message)
-            && known.observed_generation == generation
+    let is_current = existing.is_some_and(|existing| {
+        existing.status == "False"
+            && existing.reason.as_deref() == Some(reason.as_str())
+            && existing.message.as_deref() == Some(message)
+            && existing.observed_generation == generation
     });
     let nominated = nominated.filter(|node| *node != pod.nominated_node());
     if is_current && nominated.is_none() {
         return None;
     }
-    let since = known.filter(|known| known.status == "False").and_then(|known| known.last_transition_time.as_ref());
+    let since = existing
+        .filter(|existing| existing.status == "False")
+        .and_then(|existing| existing.last_transition_time.as_ref());
     let mut condition = json!({
         "type": "PodScheduled",
         "status": "False",
@@ -141,12 +143,12 @@ fn condition<'p>(pod: &'p SharedPod, name: &str) -> Option<&'p PodCondition> {
     conditions.into_iter().flatten().find(|condition| condition.type_ == name)
 }
 
-fn shortened(message: &str) -> String {
+fn truncate_note(message: &str) -> String {
     const ENDING: &str = " ...";
-    if message.len() <= LONGEST_EVENT {
+    if message.len() <= MAX_NOTE_LENGTH {
         return message.to_owned();
     }
-    let mut end = LONGEST_EVENT - ENDING.len();
+    let mut end = MAX_NOTE_LENGTH - ENDING.len();
     while !message.is_char_boundary(end) {
         end -= 1;
     }
@@ -166,23 +168,23 @@ mod tests {
         let condition = &patch["status"]["conditions"][0];
         assert_eq!(condition["lastTransitionTime"], "2026-01-02T03:04:05Z");
         assert_eq!(condition["observedGeneration"], 1);
-        let told = || {
+        let reported = || {
             pod("p")
                 .set(&["metadata", "generation"], 1.into())
                 .set(&["status", "conditions"], json!([condition]))
                 .info()
         };
         let later = "2026-01-02T04:00:00Z".parse().unwrap();
-        assert_eq!(status_patch(&told(), Reason::Unschedulable, "why", None, later), None);
-        let patch = status_patch(&told(), Reason::Unschedulable, "else", Some("n1"), later).unwrap();
+        assert_eq!(status_patch(&reported(), Reason::Unschedulable, "why", None, later), None);
+        let patch = status_patch(&reported(), Reason::Unschedulable, "else", Some("n1"), later).unwrap();
         assert_eq!(patch["status"]["nominatedNodeName"], "n1");
         assert_eq!(patch["status"]["conditions"][0]["lastTransitionTime"], "2026-01-02T03:04:05Z");
     }
 
     #[test]
-    fn long_messages_are_cut() {
-        assert_eq!(shortened("short"), "short");
-        let cut = shortened(&"é".repeat(1000));
-        assert!(cut.len() <= LONGEST_EVENT && cut.ends_with(" ..."));
+    fn long_messages_are_truncated() {
+        assert_eq!(truncate_note("short"), "short");
+        let cut = truncate_note(&"é".repeat(1000));
+        assert!(cut.len() <= MAX_NOTE_LENGTH && cut.ends_with(" ..."));
     }
 }

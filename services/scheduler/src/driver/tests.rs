@@ -12,9 +12,9 @@ use super::*;
 use crate::testing::node;
 
 fn start(api: &MockApi, holdings: watch::Receiver<Arc<Holdings>>) -> Address<Scheduler> {
-    Scheduler::start(Parts {
+    Scheduler::start(Dependencies {
         client: Client::new(Config::from_kubeconfig(api.kubeconfig(), None).unwrap()).unwrap(),
-        claim: ShardLease::holding(holdings),
+        lease: ShardLease::holding(holdings),
         clock: Clock::system(),
         tasks: Tasks::default(),
         scheduler_name: "default-scheduler".to_owned(),

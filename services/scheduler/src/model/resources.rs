@@ -7,9 +7,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use trireme_machinery::quantity;
 
 /// The CPU request that scoring assumes for a container without one.
-const UNNAMED_MILLI_CPU: i64 = 100;
+const DEFAULT_MILLI_CPU: i64 = 100;
 /// The memory request that scoring assumes for a container without one.
-const UNNAMED_MEMORY: i64 = 200 << 20;
+const DEFAULT_MEMORY: i64 = 200 << 20;
 
 type List = BTreeMap<String, Quantity>;
 
@@ -85,20 +85,20 @@ impl Resources {
 
 /// A Pod's effective requests.
 pub fn requests(spec: &PodSpec) -> Resources {
-    effective(spec, |container| Resources::of(listed(container)))
+    effective(spec, |container| Resources::of(container_requests(container)))
 }
 
 /// A Pod's requests for scoring, with defaults for containers without CPU or memory requests.
 pub fn requests_for_scoring(spec: &PodSpec) -> Resources {
     effective(spec, |container| {
-        let list = listed(container);
+        let list = container_requests(container);
         let mut resources = Resources::of(list);
         let named = |name: &str| list.is_some_and(|list| list.contains_key(name));
         if !named("cpu") {
-            resources.milli_cpu = UNNAMED_MILLI_CPU;
+            resources.milli_cpu = DEFAULT_MILLI_CPU;
         }
         if !named("memory") {
-            resources.memory = UNNAMED_MEMORY;
+            resources.memory = DEFAULT_MEMORY;
         }
         resources
     })
@@ -139,7 +139,7 @@ fn effective(spec: &PodSpec, of: impl Fn(&Container) -> Resources) -> Resources 
     total
 }
 
-fn listed(container: &Container) -> Option<&List> {
+fn container_requests(container: &Container) -> Option<&List> {
     container.resources.as_ref()?.requests.as_ref()
 }
 
@@ -181,13 +181,13 @@ mod tests {
     }
 
     #[test]
-    fn the_pod_level_wins() {
+    fn pod_level_requests_take_precedence() {
         let spec = spec(json!({"containers": [container("100m")], "resources": {"requests": {"cpu": "2"}}}));
         assert_eq!(requests(&spec).milli_cpu, 2000);
     }
 
     #[test]
-    fn unnamed_requests_count_only_for_scores() {
+    fn default_requests_apply_only_to_scoring() {
         let spec = spec(json!({"containers": [{"name": "c"},
             {"name": "d", "resources": {"requests": {"cpu": "0", "example.com/gpu": "2"}}}]}));
         assert_eq!(requests(&spec).milli_cpu, 0);

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_hard_taints_keep_off() {
+    fn only_hard_taints_block_scheduling() {
         let taint: Taint = serde_json::from_value(json!({"key": "k", "value": "5", "effect": "NoSchedule"})).unwrap();
         let equal: Toleration = serde_json::from_value(json!({"key": "k", "value": "5"})).unwrap();
         let soft = Taint { effect: SOFT.to_owned(), ..taint.clone() };

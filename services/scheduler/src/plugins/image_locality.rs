@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-use crate::framework::{Ask, MAX_SCORE, Rate, Score};
+use crate::framework::{MAX_SCORE, Rate, SchedulingInput, Score};
 use crate::model::NodeInfo;
 
 const MIB: i64 = 1 << 20;
 /// A smaller total size scores zero.
-const LEAST: i64 = 23 * MIB;
+const MIN_THRESHOLD: i64 = 23 * MIB;
 /// The size per container at which the score is highest.
-const MOST: i64 = 1000 * MIB;
+const MAX_CONTAINER_THRESHOLD: i64 = 1000 * MIB;
 
 /// Prefers nodes that already have the Pod's images.
 pub(crate) struct ImageLocality;
@@ -24,33 +24,34 @@ impl Score for ImageLocality {
         "ImageLocality"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        let nodes = ask.snapshot.nodes();
-        let mut known: HashMap<String, f64> = HashMap::new();
-        let spread: Vec<(String, f64)> = ask
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+        let nodes = input.snapshot.nodes();
+        let mut existing: HashMap<String, f64> = HashMap::new();
+        let spread: Vec<(String, f64)> = input
             .pod
             .images
             .iter()
             .map(|image| {
                 let name = with_tag(image);
-                let part = *known.entry(name.clone()).or_insert_with(|| {
+                let fraction = *existing.entry(name.clone()).or_insert_with(|| {
                     nodes.iter().filter(|node| node.images.contains_key(&name)).count() as f64
                         / nodes.len().max(1) as f64
                 });
-                (name, part)
+                (name, fraction)
             })
             .collect();
-        let present = spread.iter().any(|(_, part)| *part > 0.0);
+        let present = spread.iter().any(|(_, fraction)| *fraction > 0.0);
         present.then(|| Box::new(Images { spread }) as Box<dyn Rate>)
     }
 }
 
 impl Rate for Images {
     fn rate(&self, node: &NodeInfo) -> i64 {
-        let size = |(name, part): &(String, f64)| node.images.get(name).map_or(0, |size| (*size as f64 * part) as i64);
-        let most = MOST * self.spread.len().max(1) as i64;
-        let present = self.spread.iter().map(size).sum::<i64>().clamp(LEAST, most);
-        MAX_SCORE * (present - LEAST) / (most - LEAST)
+        let size =
+            |(name, fraction): &(String, f64)| node.images.get(name).map_or(0, |size| (*size as f64 * fraction) as i64);
+        let max_threshold = MAX_CONTAINER_THRESHOLD * self.spread.len().max(1) as i64;
+        let present = self.spread.iter().map(size).sum::<i64>().clamp(MIN_THRESHOLD, max_threshold);
+        MAX_SCORE * (present - MIN_THRESHOLD) / (max_threshold - MIN_THRESHOLD)
     }
 }
 

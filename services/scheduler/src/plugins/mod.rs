@@ -90,7 +90,7 @@ mod testing {
 
     use trireme_machinery::labels::Selector;
 
-    use crate::framework::{Ask, Filter, Prepared, Rejection, Score};
+    use crate::framework::{Filter, Prepared, Rejection, SchedulingInput, Score};
     use crate::model::{NodeInfo, PodInfo};
     use crate::snapshot::Snapshot;
     use crate::testing::{NodeBuilder, PodBuilder};
@@ -104,20 +104,20 @@ mod testing {
     }
 
     /// A filter's result for each node.
-    pub(crate) fn judge(filter: &dyn Filter, pod: &PodInfo, snapshot: &Snapshot) -> Vec<Result<(), Rejection>> {
+    pub(crate) fn run_filter(filter: &dyn Filter, pod: &PodInfo, snapshot: &Snapshot) -> Vec<Result<(), Rejection>> {
         let replicas = Selector::everything();
         let nodes = snapshot.nodes().iter();
-        match filter.prepare(Ask { pod, snapshot, replicas: &replicas }) {
+        match filter.prepare(SchedulingInput { pod, snapshot, replicas: &replicas }) {
             Prepared::Skip => nodes.map(|_| Ok(())).collect(),
             Prepared::Check(check) | Prepared::Only(_, check) => nodes.map(|node| check.check(node)).collect(),
-            Prepared::Refuse(why) => nodes.map(|_| Err(Rejection::lasting(why.clone()))).collect(),
+            Prepared::Refuse(reason) => nodes.map(|_| Err(Rejection::unresolvable(reason.clone()))).collect(),
         }
     }
 
     /// The normalised scores of each node.
     pub(crate) fn rate(score: &dyn Score, pod: &PodInfo, snapshot: &Snapshot, replicas: &Selector) -> Option<Vec<i64>> {
         let nodes: Vec<&NodeInfo> = snapshot.nodes().iter().map(Arc::as_ref).collect();
-        let rate = score.prepare(Ask { pod, snapshot, replicas }, &nodes)?;
+        let rate = score.prepare(SchedulingInput { pod, snapshot, replicas }, &nodes)?;
         let mut scores: Vec<i64> = nodes.iter().map(|node| rate.rate(node)).collect();
         rate.normalize(&nodes, &mut scores);
         Some(scores)

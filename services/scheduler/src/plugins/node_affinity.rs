@@ -1,6 +1,6 @@
 //! NodeAffinity: filters and scores nodes by the Pod's node selector and node affinity.
 
-use crate::framework::{Ask, Check, Filter, Prepared, Rate, Rejection, Score, normalize_to_max};
+use crate::framework::{Check, Filter, Prepared, Rate, Rejection, SchedulingInput, Score, normalize_to_max};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, affinity};
 
@@ -16,8 +16,8 @@ impl Filter for NodeAffinity {
         "NodeAffinity"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        let affinity = &ask.pod.node_affinity;
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        let affinity = &input.pod.node_affinity;
         if affinity.is_empty() {
             return Prepared::Skip;
         }
@@ -43,7 +43,7 @@ impl Check for Required<'_> {
         if self.0.allows(node) {
             return Ok(());
         }
-        Err(Rejection::lasting("node(s) didn't match Pod's node affinity/selector"))
+        Err(Rejection::unresolvable("node(s) didn't match Pod's node affinity/selector"))
     }
 }
 
@@ -52,8 +52,8 @@ impl Score for NodeAffinity {
         "NodeAffinity"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        let affinity = &ask.pod.node_affinity;
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+        let affinity = &input.pod.node_affinity;
         (!affinity.preferred.is_empty()).then(|| Box::new(Preferred(affinity)) as Box<dyn Rate>)
     }
 }
@@ -79,7 +79,7 @@ mod tests {
     use trireme_machinery::labels::Selector;
 
     use super::*;
-    use crate::plugins::testing::{cluster, judge, rate};
+    use crate::plugins::testing::{cluster, rate, run_filter};
     use crate::testing::{PodBuilder, node, pod};
 
     fn requiring(terms: Value) -> PodBuilder {
@@ -89,7 +89,7 @@ mod tests {
 
     fn fits(pod: PodBuilder) -> Vec<bool> {
         let snapshot = cluster(vec![node("a").label("disk", "ssd").label("n", "5"), node("b")], vec![]);
-        judge(&NodeAffinity, &pod.info(), &snapshot).iter().map(Result::is_ok).collect()
+        run_filter(&NodeAffinity, &pod.info(), &snapshot).iter().map(Result::is_ok).collect()
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! NodeName: a Pod with `spec.nodeName` can run only on that node.
 
-use crate::framework::{Ask, Check, Filter, Prepared, Rejection};
+use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo};
 
@@ -14,8 +14,8 @@ impl Filter for NodeName {
         "NodeName"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        match ask.pod.node_name() {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        match input.pod.node_name() {
             "" => Prepared::Skip,
             name => Prepared::Check(Box::new(Named(name))),
         }
@@ -31,21 +31,21 @@ impl Check for Named<'_> {
         if node.name() == self.0 {
             return Ok(());
         }
-        Err(Rejection::lasting("node(s) didn't match the requested node name"))
+        Err(Rejection::unresolvable("node(s) didn't match the requested node name"))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plugins::testing::{cluster, judge};
+    use crate::plugins::testing::{cluster, run_filter};
     use crate::testing::{node, pod};
 
     #[test]
-    fn only_the_named_node_will_do() {
+    fn only_the_named_node_passes() {
         let snapshot = cluster(vec![node("a"), node("b")], vec![]);
-        let judged = judge(&NodeName, &pod("p").on("b").info(), &snapshot);
-        assert_eq!(judged.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true]);
-        assert!(judge(&NodeName, &pod("p").info(), &snapshot).iter().all(Result::is_ok));
+        let results = run_filter(&NodeName, &pod("p").on("b").info(), &snapshot);
+        assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true]);
+        assert!(run_filter(&NodeName, &pod("p").info(), &snapshot).iter().all(Result::is_ok));
     }
 }

@@ -1,21 +1,25 @@
 //! NodePorts: only one Pod per node can use a host port.
 
-use crate::framework::{Ask, Check, Filter, Prepared, Rejection};
+use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput};
 use crate::hints::ClusterEvent;
 use crate::model::{HostPort, NodeInfo, PodInfo};
 
 /// Rejects nodes on which one of the Pod's host ports is in use.
 pub(crate) struct NodePorts;
 
-struct Wanted<'a>(&'a [HostPort]);
+struct RequestedPorts<'a>(&'a [HostPort]);
 
 impl Filter for NodePorts {
     fn name(&self) -> &'static str {
         "NodePorts"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        if ask.pod.ports.is_empty() { Prepared::Skip } else { Prepared::Check(Box::new(Wanted(&ask.pod.ports))) }
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        if input.pod.ports.is_empty() {
+            Prepared::Skip
+        } else {
+            Prepared::Check(Box::new(RequestedPorts(&input.pod.ports)))
+        }
     }
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
@@ -28,7 +32,7 @@ impl Filter for NodePorts {
     }
 }
 
-impl Check for Wanted<'_> {
+impl Check for RequestedPorts<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
         if node.takes_port(self.0) {
             return Err(Rejection::preemptible("node(s) didn't have free ports for the requested pod ports"));
@@ -42,11 +46,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::plugins::testing::{cluster, judge};
+    use crate::plugins::testing::{cluster, run_filter};
     use crate::testing::{node, pod};
 
     #[test]
-    fn address_protocol_and_number_must_differ_in_one() {
+    fn ports_conflict_only_if_address_protocol_and_number_match() {
         let taken = json!({"containerPort": 80, "hostPort": 8080, "hostIP": "10.0.0.1"});
         let snapshot = cluster(vec![node("a")], vec![pod("q").port(taken).on("a")]);
         for (wanted, free) in [
@@ -56,8 +60,8 @@ mod tests {
             (json!({"containerPort": 1, "hostPort": 8081}), true),
             (json!({"containerPort": 8080}), true),
         ] {
-            let judged = judge(&NodePorts, &pod("p").port(wanted.clone()).info(), &snapshot);
-            assert_eq!(judged[0].is_ok(), free, "{wanted}");
+            let results = run_filter(&NodePorts, &pod("p").port(wanted.clone()).info(), &snapshot);
+            assert_eq!(results[0].is_ok(), free, "{wanted}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! NodeResourcesFit rejects nodes without enough free resources and prefers the least allocated.
 //! NodeResourcesBalancedAllocation prefers nodes whose CPU and memory are used evenly.
 
-use crate::framework::{Ask, Check, Filter, MAX_SCORE, Prepared, Rate, Rejection, Score};
+use crate::framework::{Check, Filter, MAX_SCORE, Prepared, Rate, Rejection, SchedulingInput, Score};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, Resources, taints};
 
@@ -11,7 +11,7 @@ pub(crate) struct Fit;
 /// Prefers nodes whose CPU and memory are used evenly.
 pub(crate) struct BalancedAllocation;
 
-struct Room<'a>(&'a Resources);
+struct FitCheck<'a>(&'a Resources);
 
 struct LeastAllocated<'a>(&'a Resources);
 
@@ -22,18 +22,18 @@ impl Filter for Fit {
         "NodeResourcesFit"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        Prepared::Check(Box::new(Room(&ask.pod.requests)))
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        Prepared::Check(Box::new(FitCheck(&input.pod.requests)))
     }
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
         match event {
-            ClusterEvent::PodGone { node, .. } => node.as_ref().is_none_or(|node| could_ever_run(pod, node)),
-            ClusterEvent::PodChanged { old, new } => asks_for_less(&pod.requests, &old.requests, &new.requests),
+            ClusterEvent::PodGone { node, .. } => node.as_ref().is_none_or(|node| fits_empty_node(pod, node)),
+            ClusterEvent::PodChanged { old, new } => requests_less(&pod.requests, &old.requests, &new.requests),
             ClusterEvent::PodItself { old, new } => old.requests != new.requests,
             ClusterEvent::Node { old, new } => {
-                Room(&pod.requests).check(new).is_ok()
-                    && old.as_ref().is_none_or(|old| has_more(&pod.requests, old, new))
+                FitCheck(&pod.requests).check(new).is_ok()
+                    && old.as_ref().is_none_or(|old| allocatable_grew(&pod.requests, old, new))
             }
             _ => false,
         }
@@ -41,14 +41,14 @@ impl Filter for Fit {
 }
 
 /// Whether the Pod would fit on the empty node. If not, preemption cannot help.
-fn could_ever_run(pod: &PodInfo, node: &NodeInfo) -> bool {
+fn fits_empty_node(pod: &PodInfo, node: &NodeInfo) -> bool {
     pod.node_affinity.allows(node)
         && taints::first_untolerated(node.taints(), pod.tolerations()).is_none()
-        && Room(&pod.requests).check(&NodeInfo::new(node.node.clone())).is_ok()
+        && FitCheck(&pod.requests).check(&NodeInfo::new(node.node.clone())).is_ok()
 }
 
 /// Whether a Pod has lowered its request for a resource that another needs.
-fn asks_for_less(needed: &Resources, old: &Resources, new: &Resources) -> bool {
+fn requests_less(needed: &Resources, old: &Resources, new: &Resources) -> bool {
     (needed.milli_cpu > 0 && old.milli_cpu > new.milli_cpu)
         || (needed.memory > 0 && old.memory > new.memory)
         || (needed.ephemeral_storage > 0 && old.ephemeral_storage > new.ephemeral_storage)
@@ -56,29 +56,29 @@ fn asks_for_less(needed: &Resources, old: &Resources, new: &Resources) -> bool {
 }
 
 /// Whether a node's allocatable has grown for a resource that a Pod needs.
-fn has_more(needed: &Resources, old: &NodeInfo, new: &NodeInfo) -> bool {
-    new.allowed_pods > old.allowed_pods || asks_for_less(needed, &new.allocatable, &old.allocatable)
+fn allocatable_grew(needed: &Resources, old: &NodeInfo, new: &NodeInfo) -> bool {
+    new.allowed_pods > old.allowed_pods || requests_less(needed, &new.allocatable, &old.allocatable)
 }
 
-impl Check for Room<'_> {
+impl Check for FitCheck<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
         let mut reasons = Vec::new();
         let mut preemptible = true;
         if node.pods().len() as i64 + 1 > node.allowed_pods {
             reasons.push("Too many pods".to_owned());
         }
-        let (has, used) = (&node.allocatable, node.requested());
-        let mut need = |name: &str, asked: i64, has: i64, used: i64| {
-            if asked > 0 && asked > has - used {
+        let (allocatable, used) = (&node.allocatable, node.requested());
+        let mut need = |name: &str, requested: i64, allocatable: i64, used: i64| {
+            if requested > 0 && requested > allocatable - used {
                 reasons.push(format!("Insufficient {name}"));
-                preemptible &= asked <= has;
+                preemptible &= requested <= allocatable;
             }
         };
-        need("cpu", self.0.milli_cpu, has.milli_cpu, used.milli_cpu);
-        need("memory", self.0.memory, has.memory, used.memory);
-        need("ephemeral-storage", self.0.ephemeral_storage, has.ephemeral_storage, used.ephemeral_storage);
-        for (name, asked) in &self.0.scalars {
-            need(name, *asked, has.scalar(name), used.scalar(name));
+        need("cpu", self.0.milli_cpu, allocatable.milli_cpu, used.milli_cpu);
+        need("memory", self.0.memory, allocatable.memory, used.memory);
+        need("ephemeral-storage", self.0.ephemeral_storage, allocatable.ephemeral_storage, used.ephemeral_storage);
+        for (name, requested) in &self.0.scalars {
+            need(name, *requested, allocatable.scalar(name), used.scalar(name));
         }
         if reasons.is_empty() { Ok(()) } else { Err(Rejection { reasons, preemptible }) }
     }
@@ -89,16 +89,22 @@ impl Score for Fit {
         "NodeResourcesFit"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        Some(Box::new(LeastAllocated(&ask.pod.scoring_requests)))
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+        Some(Box::new(LeastAllocated(&input.pod.scoring_requests)))
     }
 }
 
 impl Rate for LeastAllocated<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
         let used = node.scoring_requested();
-        let free = |has: i64, used: i64, asked: i64| {
-            (has != 0).then(|| if used + asked > has { 0 } else { (has - used - asked) * MAX_SCORE / has })
+        let free = |allocatable: i64, used: i64, requested: i64| {
+            (allocatable != 0).then(|| {
+                if used + requested > allocatable {
+                    0
+                } else {
+                    (allocatable - used - requested) * MAX_SCORE / allocatable
+                }
+            })
         };
         let shares = [
             free(node.allocatable.milli_cpu, used.milli_cpu, self.0.milli_cpu),
@@ -114,24 +120,24 @@ impl Score for BalancedAllocation {
         "NodeResourcesBalancedAllocation"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        let asked = &ask.pod.requests;
-        (asked.milli_cpu != 0 || asked.memory != 0).then(|| Box::new(Balanced(asked)) as Box<dyn Rate>)
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+        let requested = &input.pod.requests;
+        (requested.milli_cpu != 0 || requested.memory != 0).then(|| Box::new(Balanced(requested)) as Box<dyn Rate>)
     }
 }
 
 impl Rate for Balanced<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
         let used = node.requested();
-        let with = evenness(node, used.milli_cpu + self.0.milli_cpu, used.memory + self.0.memory);
-        let without = evenness(node, used.milli_cpu, used.memory);
+        let with = balance_score(node, used.milli_cpu + self.0.milli_cpu, used.memory + self.0.memory);
+        let without = balance_score(node, used.milli_cpu, used.memory);
         MAX_SCORE / 2 + (MAX_SCORE / 2 + with - without) / 2
     }
 }
 
 /// How evenly CPU and memory are used; the closer the two fractions, the higher.
-fn evenness(node: &NodeInfo, milli_cpu: i64, memory: i64) -> i64 {
-    let share = |used: i64, has: i64| (has != 0).then(|| (used as f64 / has as f64).min(1.0));
+fn balance_score(node: &NodeInfo, milli_cpu: i64, memory: i64) -> i64 {
+    let share = |used: i64, allocatable: i64| (allocatable != 0).then(|| (used as f64 / allocatable as f64).min(1.0));
     let spread = match (share(milli_cpu, node.allocatable.milli_cpu), share(memory, node.allocatable.memory)) {
         (Some(cpu), Some(memory)) => ((cpu - memory) / 2.0).abs(),
         _ => 0.0,
@@ -145,11 +151,11 @@ mod tests {
     use trireme_machinery::labels::Selector;
 
     use super::*;
-    use crate::plugins::testing::{cluster, judge, rate};
+    use crate::plugins::testing::{cluster, rate, run_filter};
     use crate::testing::{node, pod};
 
     #[test]
-    fn what_is_missing_is_named_and_whether_it_could_be_freed() {
+    fn reports_insufficient_resources_and_preemptibility() {
         let snapshot = cluster(
             vec![
                 node("a").size("4", "8Gi"),
@@ -158,24 +164,24 @@ mod tests {
             ],
             vec![pod("x").cpu("3").on("a"), pod("y").on("c")],
         );
-        let judged = judge(&Fit, &pod("p").cpu("2").memory("2Gi").info(), &snapshot);
+        let results = run_filter(&Fit, &pod("p").cpu("2").memory("2Gi").info(), &snapshot);
         let rejection = |reasons: &[&str], preemptible| {
             Err(Rejection { reasons: reasons.iter().map(|r| (*r).to_owned()).collect(), preemptible })
         };
         assert_eq!(
-            judged,
+            results,
             [
                 rejection(&["Insufficient cpu"], true),
                 rejection(&["Insufficient cpu", "Insufficient memory"], false),
                 rejection(&["Too many pods"], true),
             ]
         );
-        let gpu = judge(&Fit, &pod("p").request("example.com/gpu", "1").info(), &snapshot);
+        let gpu = run_filter(&Fit, &pod("p").request("example.com/gpu", "1").info(), &snapshot);
         assert_eq!(gpu[0], rejection(&["Insufficient example.com/gpu"], false));
     }
 
     #[test]
-    fn the_emptier_and_the_more_even_node_score_higher() {
+    fn less_allocated_and_more_balanced_nodes_score_higher() {
         let everything = Selector::everything();
         let snapshot = cluster(vec![node("a"), node("b")], vec![pod("x").cpu("2").memory("4Gi").on("a")]);
         assert_eq!(rate(&Fit, &pod("p").cpu("1").memory("2Gi").info(), &snapshot, &everything), Some(vec![25, 75]));
@@ -189,16 +195,16 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_grew_or_a_pod_that_went_helps() {
+    fn node_growth_and_pod_deletion_requeue() {
         let waiting = pod("p").cpu("2").info();
         let at = |cpu: &str| std::sync::Arc::new(NodeInfo::new(node("a").size(cpu, "1Gi").build()));
         let grew = |old: &str, new: &str| ClusterEvent::Node { old: Some(at(old)), new: at(new) };
         assert!(Fit.helps(&waiting, &grew("1", "2")));
         assert!(!Fit.helps(&waiting, &grew("2", "2")));
         assert!(!Fit.helps(&waiting, &grew("1", "1500m")));
-        let went = |node| ClusterEvent::PodGone { pod: pod("q").on("a").info(), node };
-        assert!(Fit.helps(&waiting, &went(None)));
-        assert!(Fit.helps(&waiting, &went(Some(at("2")))));
-        assert!(!Fit.helps(&waiting, &went(Some(at("1")))));
+        let deleted = |node| ClusterEvent::PodGone { pod: pod("q").on("a").info(), node };
+        assert!(Fit.helps(&waiting, &deleted(None)));
+        assert!(Fit.helps(&waiting, &deleted(Some(at("2")))));
+        assert!(!Fit.helps(&waiting, &deleted(Some(at("1")))));
     }
 }

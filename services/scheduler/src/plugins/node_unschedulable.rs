@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 
-use crate::framework::{Ask, Check, Filter, Prepared, Rejection};
+use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, taints};
 
@@ -25,8 +25,8 @@ impl Filter for NodeUnschedulable {
         "NodeUnschedulable"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        if tolerates_cordon(ask.pod.tolerations()) { Prepared::Skip } else { Prepared::Check(Box::new(Cordoned)) }
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        if tolerates_cordon(input.pod.tolerations()) { Prepared::Skip } else { Prepared::Check(Box::new(Cordoned)) }
     }
 
     fn helps(&self, _: &PodInfo, event: &ClusterEvent) -> bool {
@@ -42,7 +42,7 @@ impl Filter for NodeUnschedulable {
 
 impl Check for Cordoned {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if node.is_unschedulable() { Err(Rejection::lasting("node(s) were unschedulable")) } else { Ok(()) }
+        if node.is_unschedulable() { Err(Rejection::unresolvable("node(s) were unschedulable")) } else { Ok(()) }
     }
 }
 
@@ -51,15 +51,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::plugins::testing::{cluster, judge};
+    use crate::plugins::testing::{cluster, run_filter};
     use crate::testing::{node, pod};
 
     #[test]
-    fn cordoned_nodes_are_for_the_tolerant() {
+    fn cordoned_nodes_require_a_toleration() {
         let snapshot = cluster(vec![node("a").set(&["spec", "unschedulable"], true.into())], vec![]);
-        let judged = judge(&NodeUnschedulable, &pod("p").info(), &snapshot);
-        assert_eq!(judged, [Err(Rejection::lasting("node(s) were unschedulable"))]);
+        let results = run_filter(&NodeUnschedulable, &pod("p").info(), &snapshot);
+        assert_eq!(results, [Err(Rejection::unresolvable("node(s) were unschedulable"))]);
         let tolerant = pod("p").set(&["spec", "tolerations"], json!([{"operator": "Exists"}]));
-        assert_eq!(judge(&NodeUnschedulable, &tolerant.info(), &snapshot), [Ok(())]);
+        assert_eq!(run_filter(&NodeUnschedulable, &tolerant.info(), &snapshot), [Ok(())]);
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use trireme_client::{Change, Object};
 
-use crate::framework::{Ask, Check, Filter, Prepared, Rejection};
+use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput};
 use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{NodeInfo, PodInfo, Storage};
 
@@ -19,7 +19,7 @@ struct CsiVolume<'a> {
     handle: &'a str,
 }
 
-struct Wanted<'a> {
+struct RequestedVolumes<'a> {
     storage: &'a Storage,
     volumes: BTreeSet<CsiVolume<'a>>,
 }
@@ -29,10 +29,14 @@ impl Filter for NodeVolumeLimits {
         "NodeVolumeLimits"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        let storage = ask.snapshot.storage();
-        let volumes: BTreeSet<_> = volumes_of(ask.pod, storage).collect();
-        if volumes.is_empty() { Prepared::Skip } else { Prepared::Check(Box::new(Wanted { storage, volumes })) }
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        let storage = input.snapshot.storage();
+        let volumes: BTreeSet<_> = volumes_of(input.pod, storage).collect();
+        if volumes.is_empty() {
+            Prepared::Skip
+        } else {
+            Prepared::Check(Box::new(RequestedVolumes { storage, volumes }))
+        }
     }
 
     fn helps(&self, _: &PodInfo, event: &ClusterEvent) -> bool {
@@ -51,7 +55,7 @@ impl Filter for NodeVolumeLimits {
     }
 }
 
-impl Check for Wanted<'_> {
+impl Check for RequestedVolumes<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
         let csi_node = self.storage.csi_nodes.named(node.name());
         let drivers: BTreeSet<&str> = self.volumes.iter().map(|volume| volume.driver).collect();
@@ -69,7 +73,7 @@ impl Check for Wanted<'_> {
     }
 }
 
-impl Wanted<'_> {
+impl RequestedVolumes<'_> {
     fn is_required(&self, driver: &str) -> bool {
         let driver = self.storage.drivers.named(driver);
         driver.is_some_and(|driver| driver.spec.prevent_pod_scheduling_if_missing == Some(true))

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Toleration;
 
-use crate::framework::{Ask, Check, Filter, Prepared, Rate, Rejection, Score, normalize_to_max};
+use crate::framework::{Check, Filter, Prepared, Rate, Rejection, SchedulingInput, Score, normalize_to_max};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, taints};
 
@@ -18,14 +18,14 @@ impl Filter for TaintToleration {
         "TaintToleration"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        Prepared::Check(Box::new(Hard(ask.pod.tolerations())))
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        Prepared::Check(Box::new(Hard(input.pod.tolerations())))
     }
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
-        let kept_off = |node: &NodeInfo| taints::first_untolerated(node.taints(), pod.tolerations()).is_some();
+        let is_rejected = |node: &NodeInfo| taints::first_untolerated(node.taints(), pod.tolerations()).is_some();
         match event {
-            ClusterEvent::Node { old, new } => !kept_off(new) && old.as_deref().is_none_or(kept_off),
+            ClusterEvent::Node { old, new } => !is_rejected(new) && old.as_deref().is_none_or(is_rejected),
             ClusterEvent::PodItself { old, new } => old.tolerations() != new.tolerations(),
             _ => false,
         }
@@ -36,7 +36,7 @@ impl Check for Hard<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
         match taints::first_untolerated(node.taints(), self.0) {
             None => Ok(()),
-            Some(_) => Err(Rejection::lasting("node(s) had untolerated taint(s)")),
+            Some(_) => Err(Rejection::unresolvable("node(s) had untolerated taint(s)")),
         }
     }
 }
@@ -46,11 +46,11 @@ impl Score for TaintToleration {
         "TaintToleration"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
         let about_soft = |toleration: &&Toleration| {
             toleration.effect.as_deref().is_none_or(|effect| effect.is_empty() || effect == taints::SOFT)
         };
-        Some(Box::new(Soft(ask.pod.tolerations().iter().filter(about_soft).collect())))
+        Some(Box::new(Soft(input.pod.tolerations().iter().filter(about_soft).collect())))
     }
 }
 
@@ -71,21 +71,21 @@ mod tests {
     use trireme_machinery::labels::Selector;
 
     use super::*;
-    use crate::plugins::testing::{cluster, judge, rate};
+    use crate::plugins::testing::{cluster, rate, run_filter};
     use crate::testing::{node, pod};
 
     #[test]
-    fn hard_taints_keep_off_and_soft_ones_count() {
+    fn hard_taints_filter_and_soft_taints_score() {
         let snapshot = cluster(
             vec![node("a").taint("k", "NoSchedule"), node("b").taint("k", "PreferNoSchedule"), node("c")],
             vec![],
         );
         let plain = pod("p").info();
-        let judged = judge(&TaintToleration, &plain, &snapshot);
-        assert_eq!(judged, [Err(Rejection::lasting("node(s) had untolerated taint(s)")), Ok(()), Ok(())]);
+        let results = run_filter(&TaintToleration, &plain, &snapshot);
+        assert_eq!(results, [Err(Rejection::unresolvable("node(s) had untolerated taint(s)")), Ok(()), Ok(())]);
         assert_eq!(rate(&TaintToleration, &plain, &snapshot, &Selector::everything()), Some(vec![100, 0, 100]));
         let tolerant = pod("p").set(&["spec", "tolerations"], json!([{"key": "k", "operator": "Exists"}])).info();
-        assert!(judge(&TaintToleration, &tolerant, &snapshot).iter().all(Result::is_ok));
+        assert!(run_filter(&TaintToleration, &tolerant, &snapshot).iter().all(Result::is_ok));
         assert_eq!(rate(&TaintToleration, &tolerant, &snapshot, &Selector::everything()), Some(vec![100, 100, 100]));
     }
 }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use trireme_client::Object;
 
-use crate::framework::{Ask, Check, Filter, Prepared, Rejection};
+use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput};
 use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{NodeInfo, PodInfo};
 
@@ -17,13 +17,13 @@ impl Filter for VolumeRestrictions {
         "VolumeRestrictions"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         let mut prepared = Prepared::Skip;
-        for used in ask.pod.claims.iter().filter(|used| !used.ephemeral) {
-            let Some(claim) = ask.snapshot.storage().claims.get(&used.key) else {
+        for used in input.pod.claims.iter().filter(|used| !used.ephemeral) {
+            let Some(claim) = input.snapshot.storage().claims.get(&used.key) else {
                 return Prepared::Refuse(used.not_found());
             };
-            let mut placed = ask.snapshot.nodes().iter().flat_map(|node| node.pods());
+            let mut placed = input.snapshot.nodes().iter().flat_map(|node| node.pods());
             if is_exclusive(claim) && placed.any(|other| other.uses_claim(&used.key)) {
                 prepared = Prepared::Check(Box::new(InUse));
             }

@@ -11,7 +11,7 @@ use trireme_machinery::tree;
 use super::Profile;
 use crate::algorithm::{self, CycleState, First};
 use crate::cache::Cache;
-use crate::framework::{Ask, Permit, Reservation};
+use crate::framework::{Permit, Reservation, SchedulingInput};
 use crate::hints::StorageEvent;
 use crate::model::{HOSTNAME, PodInfo};
 use crate::testing::{node, pod};
@@ -54,10 +54,10 @@ impl World {
 
     fn place_pod(&mut self, pod: &Arc<PodInfo>) -> Result<(String, Vec<Box<dyn Reservation>>), String> {
         let (profile, snapshot, replicas) = (Profile::default(), self.0.snapshot(), Selector::nothing());
-        let ask = Ask { pod, snapshot: &snapshot, replicas: &replicas };
-        let state = CycleState::new(&profile, ask).map_err(|why| why.refusal.unwrap())?;
-        let feasible = state.filter(&mut 0).map_err(|why| why.rejections["a"].reasons.join(", "))?;
-        let node = algorithm::score(&profile, ask, &feasible.nodes, &mut First);
+        let input = SchedulingInput { pod, snapshot: &snapshot, replicas: &replicas };
+        let state = CycleState::new(&profile, input).map_err(|reason| reason.refusal.unwrap())?;
+        let feasible = state.filter(&mut 0).map_err(|reason| reason.rejections["a"].reasons.join(", "))?;
+        let node = algorithm::score(&profile, input, &feasible.nodes, &mut First);
         let reservations = state.reservations(node);
         self.0.assume(pod.clone(), node.name());
         reservations.iter().for_each(|reservation| reservation.reserve(&mut self.0));
@@ -66,7 +66,7 @@ impl World {
 
     /// The node, or why node `a` was rejected.
     fn outcome(&mut self, claim: &str) -> String {
-        self.place(claim).map_or_else(|why| why, |(node, _)| node)
+        self.place(claim).map_or_else(|reason| reason, |(node, _)| node)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use trireme_client::{Object, storage};
 
-use crate::framework::{Ask, Check, Filter, Prepared, Rejection};
+use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput};
 use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{NodeInfo, PodInfo};
 
@@ -30,10 +30,10 @@ impl Filter for VolumeZone {
         "VolumeZone"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        let storage = ask.snapshot.storage();
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        let storage = input.snapshot.storage();
         let mut topologies = Vec::new();
-        for name in storage.claims_of(ask.pod).filter_map(|claim| storage::volume_name(claim)) {
+        for name in storage.claims_of(input.pod).filter_map(|claim| storage::volume_name(claim)) {
             let Some(volume) = storage.volumes.named(name) else {
                 return Prepared::Refuse(format!("persistentvolume {name:?} not found"));
             };
@@ -65,7 +65,7 @@ impl Check for Vec<Topology<'_>> {
             own.is_some_and(|own| topology.values.split("__").any(|value| value == own))
         };
         if is_zoned && !self.iter().all(admits) {
-            return Err(Rejection::lasting("node(s) had no available volume zone"));
+            return Err(Rejection::unresolvable("node(s) had no available volume zone"));
         }
         Ok(())
     }

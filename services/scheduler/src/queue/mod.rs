@@ -21,15 +21,15 @@ use crate::model::PodInfo;
 /// Pods whose backoff ends within the same window are ordered by priority.
 const WINDOW: Duration = Duration::from_secs(1);
 /// The initial backoff.
-const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum backoff.
-const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// A parked Pod is retried after this time even without an event.
-const LONGEST_PARKED: Duration = Duration::from_secs(300);
+const MAX_PARKED: Duration = Duration::from_secs(300);
 
 /// A queued Pod.
 #[derive(Debug, Clone)]
-pub struct Waiting {
+pub struct QueuedPod {
     /// Its latest version.
     pub pod: Arc<PodInfo>,
     /// The number of scheduling attempts.
@@ -47,6 +47,10 @@ pub struct Waiting {
     last_attempt: Option<Instant>,
     queued: Instant,
 }
+
+/// The former name of [`QueuedPod`].
+#[deprecated(note = "renamed to `QueuedPod`")]
+pub type Waiting = QueuedPod;
 
 type ActiveKey = (Reverse<i32>, Instant, u64);
 /// A time, with priority and sequence number as tie-breakers.
@@ -73,8 +77,8 @@ enum SincePopped {
 
 #[derive(Debug)]
 struct Entry {
-    waiting: Waiting,
-    place: Location,
+    waiting: QueuedPod,
+    location: Location,
 }
 
 /// The Pods that wait for a node.
@@ -89,14 +93,14 @@ pub struct Queue {
     parked: BTreeMap<TimeKey, String>,
     /// Pods that were popped and are neither requeued nor done.
     in_flight: HashMap<String, SincePopped>,
-    numbers: u64,
+    sequence: u64,
     /// The origin of the backoff windows.
-    beginning: Option<Instant>,
+    origin: Option<Instant>,
 }
 
-// === impl Waiting ===
+// === impl QueuedPod ===
 
-impl Waiting {
+impl QueuedPod {
     /// A newly queued Pod.
     pub fn new(pod: Arc<PodInfo>, wakes: Wakes, now: Instant) -> Self {
         Self {
@@ -113,8 +117,8 @@ impl Waiting {
     }
 
     /// When the backoff after its last attempt ends.
-    fn backoff_over(&self) -> Option<Instant> {
-        let wait = exponential(FIRST_BACKOFF, LONGEST_BACKOFF, self.failures.checked_sub(1)?);
+    fn backoff_end(&self) -> Option<Instant> {
+        let wait = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures.checked_sub(1)?);
         Some(self.last_attempt? + wait)
     }
 }
@@ -135,13 +139,13 @@ impl Queue {
             return;
         }
         let Some(mut entry) = self.take(&uid) else {
-            let waiting = Waiting::new(pod, wakes, now);
+            let waiting = QueuedPod::new(pod, wakes, now);
             self.put(waiting);
             return;
         };
         let old = std::mem::replace(&mut entry.waiting.pod, pod);
         let new = entry.waiting.pod.clone();
-        match entry.place {
+        match entry.location {
             Location::Gated => {
                 entry.waiting.wakes = wakes;
                 entry.waiting.queued = now;
@@ -151,32 +155,32 @@ impl Queue {
                 entry.waiting.wakes.merge(wakes);
                 self.wake(entry.waiting, now);
             }
-            place => {
-                if matches!(place, Location::Active(_)) {
+            location => {
+                if matches!(location, Location::Active(_)) {
                     entry.waiting.wakes.merge(wakes);
                 }
-                self.insert(entry.waiting, place);
+                self.insert(entry.waiting, location);
             }
         }
     }
 
     /// Records a new version of a popped Pod, to be used if it is requeued. Returns false if the Pod is not in flight.
     pub fn changed_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
-        let Some(meanwhile) = self.in_flight.get_mut(pod.uid()) else { return false };
-        *meanwhile = SincePopped::Changed(pod.clone());
+        let Some(since_popped) = self.in_flight.get_mut(pod.uid()) else { return false };
+        *since_popped = SincePopped::Changed(pod.clone());
         true
     }
 
     /// Removes a Pod that was deleted or bound, or is terminating. If it is in flight, it will not be requeued.
     pub fn remove(&mut self, uid: &str) {
         self.take(uid);
-        if let Some(meanwhile) = self.in_flight.get_mut(uid) {
-            *meanwhile = SincePopped::Gone;
+        if let Some(since_popped) = self.in_flight.get_mut(uid) {
+            *since_popped = SincePopped::Gone;
         }
     }
 
     /// Takes the next Pod. The caller must follow up with [`Queue::failed`], [`Queue::errored`] or [`Queue::done`].
-    pub fn pop(&mut self, now: Instant) -> Option<Waiting> {
+    pub fn pop(&mut self, now: Instant) -> Option<QueuedPod> {
         self.release(now);
         let uid = self.active.values().next().or_else(|| self.backoff.values().next())?.clone();
         let mut waiting = self.take(&uid)?.waiting;
@@ -187,21 +191,21 @@ impl Queue {
     }
 
     /// Parks an unschedulable Pod until an event helps one of the plugins that rejected it.
-    pub fn failed(&mut self, waiting: Waiting, plugins: BTreeSet<&'static str>, now: Instant) {
-        let Some(mut waiting) = self.come_back(waiting) else { return };
+    pub fn failed(&mut self, waiting: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
+        let Some(mut waiting) = self.finish_attempt(waiting) else { return };
         waiting.failures += 1;
         waiting.plugins = plugins;
         if waiting.pod.is_gated() {
             self.put(waiting);
         } else {
-            let key = (now, Reverse(waiting.pod.priority()), self.number());
+            let key = (now, Reverse(waiting.pod.priority()), self.next_sequence());
             self.insert(waiting, Location::Parked(key));
         }
     }
 
     /// Requeues a Pod with backoff after an error. Returns its latest version, or `None` if it was removed.
-    pub fn errored(&mut self, waiting: Waiting, now: Instant) -> Option<Arc<PodInfo>> {
-        let mut waiting = self.come_back(waiting)?;
+    pub fn errored(&mut self, waiting: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
+        let mut waiting = self.finish_attempt(waiting)?;
         waiting.failures += 1;
         waiting.plugins.clear();
         let pod = waiting.pod.clone();
@@ -217,13 +221,13 @@ impl Queue {
 
     /// Requeues the unschedulable Pods that an event may help.
     pub fn happened(&mut self, wakes: &Wakes, now: Instant, helps: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool) {
-        let kept_off = |entry: &Entry| match entry.place {
+        let is_rejected = |entry: &Entry| match entry.location {
             Location::Parked(_) => true,
             // After an error, no plugin has rejected the Pod, so no hint applies.
             Location::Errored(_) => !entry.waiting.plugins.is_empty(),
             _ => false,
         };
-        let helped = self.chosen(|entry| kept_off(entry) && helps(&entry.waiting.plugins, &entry.waiting.pod));
+        let helped = self.matching(|entry| is_rejected(entry) && helps(&entry.waiting.plugins, &entry.waiting.pod));
         for uid in helped {
             if let Some(mut entry) = self.take(&uid) {
                 entry.waiting.wakes.merge(wakes.clone());
@@ -234,8 +238,9 @@ impl Queue {
 
     /// Retries the matching parked Pods when their backoff ends, and not earlier.
     pub fn look_again(&mut self, now: Instant, applies: impl Fn(&PodInfo) -> bool) {
-        let chosen = self.chosen(|entry| matches!(entry.place, Location::Parked(_)) && applies(&entry.waiting.pod));
-        for uid in chosen {
+        let matching =
+            self.matching(|entry| matches!(entry.location, Location::Parked(_)) && applies(&entry.waiting.pod));
+        for uid in matching {
             if let Some(entry) = self.take(&uid) {
                 let key = self.time_key(&entry.waiting, now);
                 self.insert(entry.waiting, Location::Errored(key));
@@ -243,7 +248,7 @@ impl Queue {
         }
     }
 
-    fn chosen(&self, choose: impl Fn(&Entry) -> bool) -> Vec<String> {
+    fn matching(&self, choose: impl Fn(&Entry) -> bool) -> Vec<String> {
         self.entries.iter().filter(|(_, entry)| choose(entry)).map(|(uid, _)| uid.clone()).collect()
     }
 
@@ -254,8 +259,8 @@ impl Queue {
 
     /// When the next backoff or parking timeout ends.
     pub fn next_due(&self) -> Option<Instant> {
-        let first = |places: &BTreeMap<TimeKey, String>| places.keys().next().map(|(time, ..)| *time);
-        let flush = first(&self.parked).map(|since| since + LONGEST_PARKED);
+        let first = |pods: &BTreeMap<TimeKey, String>| pods.keys().next().map(|(time, ..)| *time);
+        let flush = first(&self.parked).map(|since| since + MAX_PARKED);
         [first(&self.backoff), first(&self.errored), flush].into_iter().flatten().min()
     }
 
@@ -267,13 +272,13 @@ impl Queue {
 
     /// Moves on the Pods whose backoff or parking timeout has ended.
     fn release(&mut self, now: Instant) {
-        let until = |places: &BTreeMap<TimeKey, String>, time: Instant| -> Vec<String> {
-            places.range(..=(time, Reverse(i32::MIN), u64::MAX)).map(|(_, uid)| uid.clone()).collect()
+        let until = |pods: &BTreeMap<TimeKey, String>, time: Instant| -> Vec<String> {
+            pods.range(..=(time, Reverse(i32::MIN), u64::MAX)).map(|(_, uid)| uid.clone()).collect()
         };
         let mut ready = until(&self.backoff, now);
         ready.extend(until(&self.errored, now));
-        if let Some(long_ago) = now.checked_sub(LONGEST_PARKED) {
-            ready.extend(until(&self.parked, long_ago));
+        if let Some(cutoff) = now.checked_sub(MAX_PARKED) {
+            ready.extend(until(&self.parked, cutoff));
         }
         for uid in ready {
             if let Some(mut entry) = self.take(&uid) {
@@ -284,19 +289,19 @@ impl Queue {
     }
 
     /// The start of the window in which the backoff ends.
-    fn time_key(&mut self, waiting: &Waiting, now: Instant) -> TimeKey {
-        let beginning = *self.beginning.get_or_insert(now);
-        let due = waiting.backoff_over().unwrap_or(now);
-        let windows = due.saturating_duration_since(beginning).as_secs() / WINDOW.as_secs();
+    fn time_key(&mut self, waiting: &QueuedPod, now: Instant) -> TimeKey {
+        let origin = *self.origin.get_or_insert(now);
+        let due = waiting.backoff_end().unwrap_or(now);
+        let windows = due.saturating_duration_since(origin).as_secs() / WINDOW.as_secs();
         (
-            beginning + WINDOW * u32::try_from(windows).unwrap_or(u32::MAX),
+            origin + WINDOW * u32::try_from(windows).unwrap_or(u32::MAX),
             Reverse(waiting.pod.priority()),
-            self.number(),
+            self.next_sequence(),
         )
     }
 
     /// The latest version of a popped Pod, unless it was removed.
-    fn come_back(&mut self, mut waiting: Waiting) -> Option<Waiting> {
+    fn finish_attempt(&mut self, mut waiting: QueuedPod) -> Option<QueuedPod> {
         match self.in_flight.remove(waiting.pod.uid()) {
             Some(SincePopped::Gone) => return None,
             Some(SincePopped::Changed(newer)) => waiting.pod = newer,
@@ -308,43 +313,43 @@ impl Queue {
     }
 
     /// Activates a Pod now, or when its backoff ends.
-    fn wake(&mut self, mut waiting: Waiting, now: Instant) {
+    fn wake(&mut self, mut waiting: QueuedPod, now: Instant) {
         waiting.queued = now;
         let key = self.time_key(&waiting, now);
         if key.0 > now { self.insert(waiting, Location::Backoff(key)) } else { self.put(waiting) }
     }
 
-    fn put(&mut self, waiting: Waiting) {
+    fn put(&mut self, waiting: QueuedPod) {
         if waiting.pod.is_gated() { self.insert(waiting, Location::Gated) } else { self.activate(waiting) }
     }
 
-    fn activate(&mut self, waiting: Waiting) {
-        let key = (Reverse(waiting.pod.priority()), waiting.queued, self.number());
+    fn activate(&mut self, waiting: QueuedPod) {
+        let key = (Reverse(waiting.pod.priority()), waiting.queued, self.next_sequence());
         self.insert(waiting, Location::Active(key));
     }
 
-    fn insert(&mut self, waiting: Waiting, place: Location) {
+    fn insert(&mut self, waiting: QueuedPod, location: Location) {
         let uid = waiting.pod.uid().to_owned();
-        if let Location::Active(key) = place {
+        if let Location::Active(key) = location {
             self.active.insert(key, uid.clone());
-        } else if let Some((places, key)) = self.timed(place) {
-            places.insert(key, uid.clone());
+        } else if let Some((pods, key)) = self.timed(location) {
+            pods.insert(key, uid.clone());
         }
-        self.entries.insert(uid, Entry { waiting, place });
+        self.entries.insert(uid, Entry { waiting, location });
     }
 
     fn take(&mut self, uid: &str) -> Option<Entry> {
         let entry = self.entries.remove(uid)?;
-        if let Location::Active(key) = entry.place {
+        if let Location::Active(key) = entry.location {
             self.active.remove(&key);
-        } else if let Some((places, key)) = self.timed(entry.place) {
-            places.remove(&key);
+        } else if let Some((pods, key)) = self.timed(entry.location) {
+            pods.remove(&key);
         }
         Some(entry)
     }
 
-    fn timed(&mut self, place: Location) -> Option<(&mut BTreeMap<TimeKey, String>, TimeKey)> {
-        match place {
+    fn timed(&mut self, location: Location) -> Option<(&mut BTreeMap<TimeKey, String>, TimeKey)> {
+        match location {
             Location::Backoff(key) => Some((&mut self.backoff, key)),
             Location::Errored(key) => Some((&mut self.errored, key)),
             Location::Parked(key) => Some((&mut self.parked, key)),
@@ -352,9 +357,9 @@ impl Queue {
         }
     }
 
-    fn number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
+    fn next_sequence(&mut self) -> u64 {
+        self.sequence += 1;
+        self.sequence
     }
 }
 

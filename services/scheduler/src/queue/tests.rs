@@ -18,7 +18,7 @@ fn because_of(plugin: &'static str) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn the_most_important_comes_first_then_the_oldest() {
+fn pops_by_priority_then_age() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("old").info(), now);
     add(&mut queue, pod("young").info(), now + SECOND);
@@ -28,7 +28,7 @@ fn the_most_important_comes_first_then_the_oldest() {
 }
 
 #[test]
-fn a_parked_pod_waits_for_what_helps_it() {
+fn only_a_matching_event_requeues_a_parked_pod() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     let waiting = queue.pop(now).unwrap();
@@ -43,7 +43,7 @@ fn a_parked_pod_waits_for_what_helps_it() {
 }
 
 #[test]
-fn errors_back_off_and_longer_each_time() {
+fn error_backoff_is_exponential() {
     let (mut queue, mut now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     for wait in [1, 2, 4, 8, 10, 10] {
@@ -57,13 +57,13 @@ fn errors_back_off_and_longer_each_time() {
 }
 
 #[test]
-fn nobody_is_parked_for_ever() {
+fn parked_pods_are_retried_after_a_timeout() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     let waiting = queue.pop(now).unwrap();
     queue.failed(waiting, because_of("Fit"), now);
     let due = queue.next_due().unwrap();
-    assert_eq!(due, now + LONGEST_PARKED);
+    assert_eq!(due, now + MAX_PARKED);
     assert_eq!(pop(&mut queue, due).as_deref(), Some("p"));
 }
 
@@ -94,20 +94,20 @@ fn a_change_during_the_attempt_is_not_lost() {
 }
 
 #[test]
-fn a_pod_that_goes_during_the_attempt_does_not_come_back() {
+fn a_pod_removed_in_flight_is_not_requeued() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     let waiting = queue.pop(now).unwrap();
     queue.remove(waiting.pod.uid());
     assert!(queue.errored(waiting, now).is_none());
     assert_eq!(queue.counts(), [0; 4]);
-    // Nothing of that time stays.
+    // The removal does not affect a later Pod with the same UID.
     add(&mut queue, pod("p").info(), now);
     assert_eq!(pop(&mut queue, now).as_deref(), Some("p"));
 }
 
 #[test]
-fn a_change_of_the_pod_itself_can_help() {
+fn a_pod_update_can_requeue_it() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     let waiting = queue.pop(now).unwrap();
@@ -119,7 +119,7 @@ fn a_change_of_the_pod_itself_can_help() {
 }
 
 #[test]
-fn a_second_look_waits_for_the_back_off_but_help_does_not() {
+fn a_retry_waits_for_backoff_but_an_event_does_not() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     let waiting = queue.pop(now).unwrap();

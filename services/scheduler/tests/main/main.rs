@@ -1,5 +1,5 @@
-//! The scheduler's behaviours.
+//! Integration tests of the scheduler.
 
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests: a failure is to be loud")]
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests fail by panicking")]
 
 mod situations;

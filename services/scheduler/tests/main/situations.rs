@@ -1,8 +1,7 @@
-//! What real Kubernetes made of situations (nodes, pods, and what happens to them), and what the core makes of them.
+//! Replays scenarios recorded from Kubernetes (nodes, Pods and changes to them) and compares the outcomes.
 //!
-//! The situations are in `tests/golden/situations`. Here they are
-//! played without a cluster: cache, queue and algorithm are real, the world around them is a few lines. Those that
-//! need volumes or other controllers are left to the tests of the whole.
+//! The recordings are in `tests/golden/situations`. The cache, queue and algorithm are real, and the cluster is
+//! simulated. Scenarios that need volumes or other controllers are left to the end-to-end tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use trireme_machinery::labels::Selector;
 use trireme_machinery::{meta, patch, tree};
 use trireme_scheduler::algorithm::{self, First};
 use trireme_scheduler::cache::Cache;
-use trireme_scheduler::framework::Ask;
+use trireme_scheduler::framework::SchedulingInput;
 use trireme_scheduler::hints::ClusterEvent;
 use trireme_scheduler::model::PodInfo;
 use trireme_scheduler::plugins::Profile;
@@ -25,31 +24,30 @@ use trireme_scheduler::queue::Queue;
 
 const NAMESPACE: &str = "sit";
 
-/// Situations about other things than the placing of pods.
-const ELSEWHERE: [&str; 3] =
-    ["scheduler-default-priority", "scheduler-unknown-scheduler", "scheduler-create-on-tainted"];
+/// Scenarios that are not about Pod placement.
+const SKIPPED: [&str; 3] = ["scheduler-default-priority", "scheduler-unknown-scheduler", "scheduler-create-on-tainted"];
 
-/// How many situations can be played. It only grows.
-const FLOOR: usize = 41;
+/// The minimum number of scenarios that must be replayed. Never lower it.
+const MIN_REPLAYED: usize = 41;
 
 const SITUATIONS: &[u8] = include_bytes!("../../../../tests/golden/situations/scheduler.jsonl.gz");
 
 #[test]
 fn pods_are_placed_as_kubernetes_places_them() {
     let situations = std::io::read_to_string(flate2::read::GzDecoder::new(SITUATIONS)).unwrap();
-    let (mut played, mut wrong) = (0, Vec::new());
+    let (mut replayed, mut failures) = (0, Vec::new());
     for line in situations.lines() {
         let case: Value = serde_json::from_str(&line.replace("${ns}", NAMESPACE)).unwrap();
-        if ELSEWHERE.contains(&tree::text(&case, &["id"])) {
+        if SKIPPED.contains(&tree::text(&case, &["id"])) {
             continue;
         }
-        let Some(world) = World::play(&case) else { continue };
-        played += 1;
-        wrong.extend(world.differences(&case));
+        let Some(world) = World::replay(&case) else { continue };
+        replayed += 1;
+        failures.extend(world.differences(&case));
     }
-    println!("{played} situations");
-    assert!(wrong.is_empty(), "of {played} situations:\n{}", wrong.join("\n"));
-    assert!(played >= FLOOR, "only {played} situations could be played");
+    println!("{replayed} situations");
+    assert!(failures.is_empty(), "of {replayed} situations:\n{}", failures.join("\n"));
+    assert!(replayed >= MIN_REPLAYED, "only {replayed} situations could be played");
 }
 
 struct World {
@@ -65,8 +63,8 @@ struct World {
 }
 
 impl World {
-    /// `None` where something in the situation is not played here.
-    fn play(case: &Value) -> Option<Self> {
+    /// `None` if the scenario has an unsupported step.
+    fn replay(case: &Value) -> Option<Self> {
         let mut world = Self {
             cache: Cache::default(),
             queue: Queue::default(),
@@ -96,10 +94,10 @@ impl World {
             self.patch(reference, step.get("with")?)
         } else if let Some(reference) = step.get("delete").and_then(Value::as_str) {
             let name = reference.strip_prefix("Pod/")?;
-            self.gone(name);
+            self.delete_pod(name);
             Some(())
         } else if let Some(node) = step.get("node") {
-            // It is not ready at first, which the node controller says with a taint.
+            // A new node starts with the node controller's not-ready taint.
             let mut unready = node.clone();
             let mut taints = tree::list(node, &["taints"]).to_vec();
             taints.push(json!({"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}));
@@ -134,11 +132,11 @@ impl World {
     fn set_node(&mut self, object: Value) {
         let node: Arc<Node> = Arc::new(serde_json::from_value(object.clone()).unwrap());
         let name = meta::name(&object).to_owned();
-        let happened = ClusterEvent::node(self.cache.node(&name), &node);
+        let event = ClusterEvent::node(self.cache.node(&name), &node);
         self.cache.set_node(node);
         self.nodes.insert(name, object);
-        if let Some(happened) = happened {
-            self.happened(&happened);
+        if let Some(event) = event {
+            self.happened(&event);
         }
     }
 
@@ -196,7 +194,7 @@ impl World {
         Some(())
     }
 
-    /// A pod as a watch would bring it.
+    /// Simulates a watch event for a Pod.
     fn set_pod(&mut self, name: String, object: Value) {
         let pod: Pod = serde_json::from_value(object.clone()).unwrap();
         self.pods.insert(name, object);
@@ -214,9 +212,9 @@ impl World {
         }
         self.queue.remove(pod.uid());
         self.cache.unnominate(pod.uid());
-        let known = self.cache.pod(pod.uid()).cloned();
+        let existing = self.cache.pod(pod.uid()).cloned();
         self.cache.set_pod(pod.clone());
-        match known {
+        match existing {
             None => self.happened(&ClusterEvent::PodBound(pod)),
             Some(old) if pod.is_terminating() && !old.is_terminating() => {
                 let node = pod.node_name().to_owned();
@@ -226,7 +224,7 @@ impl World {
         }
     }
 
-    fn gone(&mut self, name: &str) {
+    fn delete_pod(&mut self, name: &str) {
         self.pods.remove(name);
         self.queue.remove(name);
         self.cache.unnominate(name);
@@ -289,28 +287,28 @@ impl World {
         self.now = end;
     }
 
-    #[allow(clippy::type_complexity, reason = "the parts of a failure, taken apart at once")]
+    #[allow(clippy::type_complexity, reason = "the caller destructures the failure at once")]
     fn attempt(
         &mut self,
         pod: &PodInfo,
     ) -> Result<String, (String, BTreeSet<&'static str>, Option<(String, Vec<String>)>)> {
         let snapshot = self.cache.snapshot_for(pod);
         let replicas = Selector::everything();
-        let ask = Ask { pod, snapshot: &snapshot, replicas: &replicas };
-        match algorithm::filter(&self.profile, ask, &mut 0) {
-            Ok(feasible) => Ok(algorithm::score(&self.profile, ask, &feasible.nodes, &mut First).name().to_owned()),
-            Err(mut nowhere) => {
-                let outcome = preemption::find(&self.profile, ask, &nowhere, &self.budgets());
-                nowhere.preemption = outcome.message;
+        let input = SchedulingInput { pod, snapshot: &snapshot, replicas: &replicas };
+        match algorithm::filter(&self.profile, input, &mut 0) {
+            Ok(feasible) => Ok(algorithm::score(&self.profile, input, &feasible.nodes, &mut First).name().to_owned()),
+            Err(mut unschedulable) => {
+                let outcome = preemption::find(&self.profile, input, &unschedulable, &self.budgets());
+                unschedulable.preemption = outcome.message;
                 let victims = outcome
                     .victims
                     .map(|victims| (victims.node, victims.pods.iter().map(|pod| pod.name().to_owned()).collect()));
-                Err((nowhere.to_string(), nowhere.plugins.clone(), victims))
+                Err((unschedulable.to_string(), unschedulable.plugins.clone(), victims))
             }
         }
     }
 
-    /// What the disruption controller would say of the budgets.
+    /// The budgets, with the status that the disruption controller would compute.
     fn budgets(&self) -> Vec<Budget> {
         let budget = |object: &Value| {
             let selector = Selector::from_label_selector(&object["spec"]["selector"]).unwrap();
@@ -327,7 +325,7 @@ impl World {
         self.events
             .insert(format!("Normal Preempted, Pod/{name}, default-scheduler: Preempted by pod {by} on node {node}"));
         if meta::annotation(&object, "situation/linger").is_none() {
-            self.gone(name);
+            self.delete_pod(name);
             return;
         }
         tree::set(&mut object, &["metadata", "deletionTimestamp"], "2026-01-01T00:00:00Z");
@@ -338,7 +336,7 @@ impl World {
         self.set_pod(name.to_owned(), object);
     }
 
-    /// Where the pods are, and what is said of them, differently from what Kubernetes made of it.
+    /// The Pod fields and Events that differ from the recording.
     fn differences(&self, case: &Value) -> Vec<String> {
         let mut differences = Vec::new();
         for (reference, expected) in tree::map(case, &["expected", "objects"]).into_iter().flatten() {
@@ -348,20 +346,20 @@ impl World {
                     differences.push(format!("{}: {name} is gone", case["id"]));
                     continue;
                 };
-                for (path, wanted) in expected.as_object().into_iter().flatten() {
+                for (path, want) in expected.as_object().into_iter().flatten() {
                     if let Some(found) = found(pod, path)
-                        && found != *wanted
+                        && found != *want
                     {
-                        differences.push(format!("{}: {name} {path}\n  is    {found}\n  wants {wanted}", case["id"]));
+                        differences.push(format!("{}: {name} {path}\n  is    {found}\n  wants {want}", case["id"]));
                     }
                 }
             }
         }
-        if let Some(wanted) = case["expected"].get("events").and_then(Value::as_array) {
-            let wanted: BTreeSet<String> = wanted.iter().filter_map(Value::as_str).map(without_uid).collect();
+        if let Some(want) = case["expected"].get("events").and_then(Value::as_array) {
+            let want: BTreeSet<String> = want.iter().filter_map(Value::as_str).map(without_uid).collect();
             let found: BTreeSet<String> = self.events.iter().map(|event| without_uid(event)).collect();
-            for event in wanted.symmetric_difference(&found) {
-                let side = if wanted.contains(event) { "lacks" } else { "has" };
+            for event in want.symmetric_difference(&found) {
+                let side = if want.contains(event) { "lacks" } else { "has" };
                 differences.push(format!("{}: {side} {event}", case["id"]));
             }
         }
@@ -369,7 +367,7 @@ impl World {
     }
 }
 
-/// The part of a pod that a path means; `None` for parts that are not played.
+/// The Pod field at a path; `None` for fields that are not simulated.
 fn found(pod: &Value, path: &str) -> Option<Value> {
     let condition = |name: &str| {
         let list = tree::list(pod, &["status", "conditions"]);

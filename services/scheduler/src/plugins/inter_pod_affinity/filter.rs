@@ -2,90 +2,104 @@
 
 use std::collections::HashMap;
 
-use crate::framework::{Ask, Check, Rejection};
+use crate::framework::{Check, Rejection, SchedulingInput};
 use crate::model::affinity::PodTerm;
 use crate::model::{NodeInfo, PodInfo};
 
 /// A topology domain: a node label and its value.
 type Domain<'a> = (&'a str, &'a str);
 
-pub(super) struct Neighbours<'a> {
-    ask: Ask<'a>,
+pub(super) struct AffinityCounts<'a> {
+    input: SchedulingInput<'a>,
     /// Domains with Pods that match all of the Pod's affinity terms.
-    wanted: HashMap<Domain<'a>, i64>,
+    affinity: HashMap<Domain<'a>, i64>,
     /// Domains with Pods that match one of its anti-affinity terms.
-    unwanted: HashMap<Domain<'a>, i64>,
+    anti_affinity: HashMap<Domain<'a>, i64>,
     /// Domains with Pods whose anti-affinity matches this Pod.
-    unwelcome: HashMap<Domain<'a>, i64>,
+    existing_anti_affinity: HashMap<Domain<'a>, i64>,
 }
 
-impl<'a> Neighbours<'a> {
+impl<'a> AffinityCounts<'a> {
     /// `None` if no required term applies.
-    pub(super) fn new(ask: Ask<'a>) -> Option<Self> {
-        let own = &ask.pod.pod_affinity;
-        let mut neighbours = Self { ask, wanted: HashMap::new(), unwanted: HashMap::new(), unwelcome: HashMap::new() };
-        let silent = own.required.is_empty() && own.required_anti.is_empty();
-        for node in ask.snapshot.nodes() {
+    pub(super) fn new(input: SchedulingInput<'a>) -> Option<Self> {
+        let own = &input.pod.pod_affinity;
+        let mut counts = Self {
+            input,
+            affinity: HashMap::new(),
+            anti_affinity: HashMap::new(),
+            existing_anti_affinity: HashMap::new(),
+        };
+        let has_no_terms = own.required.is_empty() && own.required_anti.is_empty();
+        for node in input.snapshot.nodes() {
             for other in node.pods() {
-                let against = &other.pod_affinity.required_anti;
-                note(
-                    &mut neighbours.unwelcome,
+                let existing_terms = &other.pod_affinity.required_anti;
+                add_to_domain(
+                    &mut counts.existing_anti_affinity,
                     node,
-                    against.iter().filter(|term| term.matches(ask.pod, ask.snapshot)),
+                    existing_terms.iter().filter(|term| term.matches(input.pod, input.snapshot)),
                 );
-                if silent {
+                if has_no_terms {
                     continue;
                 }
-                if neighbours.all_mean(other) {
-                    note(&mut neighbours.wanted, node, own.required.iter());
+                if counts.matches_all_terms(other) {
+                    add_to_domain(&mut counts.affinity, node, own.required.iter());
                 }
-                let meant = own.required_anti.iter().filter(|term| term.matches(other, ask.snapshot));
-                note(&mut neighbours.unwanted, node, meant);
+                let matching = own.required_anti.iter().filter(|term| term.matches(other, input.snapshot));
+                add_to_domain(&mut counts.anti_affinity, node, matching);
             }
         }
-        (!silent || !neighbours.unwelcome.is_empty()).then_some(neighbours)
+        (!has_no_terms || !counts.existing_anti_affinity.is_empty()).then_some(counts)
     }
 
-    fn all_mean(&self, other: &PodInfo) -> bool {
-        let terms = &self.ask.pod.pod_affinity.required;
-        !terms.is_empty() && terms.iter().all(|term| term.matches(other, self.ask.snapshot))
+    fn matches_all_terms(&self, other: &PodInfo) -> bool {
+        let terms = &self.input.pod.pod_affinity.required;
+        !terms.is_empty() && terms.iter().all(|term| term.matches(other, self.input.snapshot))
     }
 
-    fn is_near(&self, node: &NodeInfo) -> bool {
-        let terms = &self.ask.pod.pod_affinity.required;
-        let mut near = true;
+    fn satisfies_affinity(&self, node: &NodeInfo) -> bool {
+        let terms = &self.input.pod.pod_affinity.required;
+        let mut satisfied = true;
         for term in terms {
             match term.domain(node) {
                 None => return false,
-                Some(domain) => near &= self.wanted.contains_key(&(term.topology_key.as_str(), domain)),
+                Some(domain) => satisfied &= self.affinity.contains_key(&(term.topology_key.as_str(), domain)),
             }
         }
         // The first Pod of a group with affinity to itself has nothing to match yet.
-        near || (self.wanted.is_empty() && self.all_mean(self.ask.pod))
+        satisfied || (self.affinity.is_empty() && self.matches_all_terms(self.input.pod))
     }
 }
 
-fn note<'a>(places: &mut HashMap<Domain<'a>, i64>, node: &'a NodeInfo, terms: impl Iterator<Item = &'a PodTerm>) {
+fn add_to_domain<'a>(
+    domains: &mut HashMap<Domain<'a>, i64>,
+    node: &'a NodeInfo,
+    terms: impl Iterator<Item = &'a PodTerm>,
+) {
     for term in terms {
         if let Some(domain) = term.domain(node) {
-            *places.entry((term.topology_key.as_str(), domain)).or_default() += 1;
+            *domains.entry((term.topology_key.as_str(), domain)).or_default() += 1;
         }
     }
 }
 
-impl Check for Neighbours<'_> {
+impl Check for AffinityCounts<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        let own = &self.ask.pod.pod_affinity;
-        if !self.is_near(node) {
-            return Err(Rejection::lasting("node(s) didn't match pod affinity rules"));
+        let own = &self.input.pod.pod_affinity;
+        if !self.satisfies_affinity(node) {
+            return Err(Rejection::unresolvable("node(s) didn't match pod affinity rules"));
         }
-        let unwanted = |term: &PodTerm| {
-            term.domain(node).is_some_and(|domain| self.unwanted.contains_key(&(term.topology_key.as_str(), domain)))
+        let anti_affinity = |term: &PodTerm| {
+            term.domain(node)
+                .is_some_and(|domain| self.anti_affinity.contains_key(&(term.topology_key.as_str(), domain)))
         };
-        if own.required_anti.iter().any(unwanted) {
+        if own.required_anti.iter().any(anti_affinity) {
             return Err(Rejection::preemptible("node(s) didn't match pod anti-affinity rules"));
         }
-        if node.labels().iter().any(|(key, value)| self.unwelcome.contains_key(&(key.as_str(), value.as_str()))) {
+        if node
+            .labels()
+            .iter()
+            .any(|(key, value)| self.existing_anti_affinity.contains_key(&(key.as_str(), value.as_str())))
+        {
             return Err(Rejection::preemptible("node(s) didn't satisfy existing pods anti-affinity rules"));
         }
         Ok(())

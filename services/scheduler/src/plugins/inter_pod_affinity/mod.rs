@@ -3,7 +3,7 @@
 mod filter;
 mod score;
 
-use crate::framework::{Ask, Filter, Prepared, Rate, Score};
+use crate::framework::{Filter, Prepared, Rate, SchedulingInput, Score};
 use crate::hints::ClusterEvent;
 use crate::model::affinity::PodTerm;
 use crate::model::{NodeInfo, PodInfo};
@@ -17,9 +17,9 @@ impl Filter for InterPodAffinity {
         "InterPodAffinity"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        match filter::Neighbours::new(ask) {
-            Some(neighbours) => Prepared::Check(Box::new(neighbours)),
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        match filter::AffinityCounts::new(input) {
+            Some(counts) => Prepared::Check(Box::new(counts)),
             None => Prepared::Skip,
         }
     }
@@ -57,8 +57,8 @@ impl Score for InterPodAffinity {
         "InterPodAffinity"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        score::Attraction::new(ask).map(|attraction| Box::new(attraction) as Box<dyn Rate>)
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+        score::TopologyScores::new(input).map(|topology| Box::new(topology) as Box<dyn Rate>)
     }
 }
 

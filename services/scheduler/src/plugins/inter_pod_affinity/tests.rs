@@ -3,7 +3,7 @@ use trireme_machinery::labels::Selector;
 
 use super::*;
 use crate::framework::Rejection;
-use crate::plugins::testing::{cluster, judge, rate};
+use crate::plugins::testing::{cluster, rate, run_filter};
 use crate::testing::{NodeBuilder, PodBuilder, node, pod};
 
 fn term(app: &str, key: &str) -> Value {
@@ -23,11 +23,11 @@ fn app(name: &str, app: &str) -> PodBuilder {
 }
 
 fn fits(pod: PodBuilder, pods: Vec<PodBuilder>) -> Vec<bool> {
-    judge(&InterPodAffinity, &pod.info(), &cluster(nodes(), pods)).iter().map(Result::is_ok).collect()
+    run_filter(&InterPodAffinity, &pod.info(), &cluster(nodes(), pods)).iter().map(Result::is_ok).collect()
 }
 
 #[test]
-fn a_pod_goes_where_the_wanted_pods_are() {
+fn required_affinity_selects_matching_domains() {
     let wants = || required(app("p", "web"), "podAffinity", term("db", "zone"));
     assert_eq!(fits(wants(), vec![app("1", "db").on("a")]), [true, true, false, false]);
     assert_eq!(fits(wants(), vec![]), [false, false, false, false]);
@@ -39,13 +39,13 @@ fn a_pod_goes_where_the_wanted_pods_are() {
 }
 
 #[test]
-fn both_sides_can_keep_apart() {
+fn anti_affinity_is_symmetric() {
     let avoids = required(app("p", "web"), "podAntiAffinity", term("db", "zone"));
     assert_eq!(fits(avoids, vec![app("1", "db").on("a")]), [false, false, true, true]);
-    let hermit = required(app("1", "db"), "podAntiAffinity", term("web", "kubernetes.io/hostname")).on("a");
-    let judged = judge(&InterPodAffinity, &app("p", "web").info(), &cluster(nodes(), vec![hermit]));
-    assert_eq!(judged[0], Err(Rejection::preemptible("node(s) didn't satisfy existing pods anti-affinity rules")));
-    assert!(judged[1..].iter().all(Result::is_ok));
+    let exclusive = required(app("1", "db"), "podAntiAffinity", term("web", "kubernetes.io/hostname")).on("a");
+    let results = run_filter(&InterPodAffinity, &app("p", "web").info(), &cluster(nodes(), vec![exclusive]));
+    assert_eq!(results[0], Err(Rejection::preemptible("node(s) didn't satisfy existing pods anti-affinity rules")));
+    assert!(results[1..].iter().all(Result::is_ok));
 }
 
 #[test]
@@ -55,22 +55,22 @@ fn namespaces_are_named_or_selected() {
     cache.set_namespace("other", Some(&[("team".to_owned(), "a".to_owned())].into()));
     cache.set_pod(app("1", "db").on("a").set(&["metadata", "namespace"], "other".into()).info());
     let snapshot = cache.snapshot();
-    let near = |more: Value| {
+    let satisfied = |more: Value| {
         let mut term = term("db", "zone");
         if let (Value::Object(term), Value::Object(more)) = (&mut term, more) {
             term.extend(more);
         }
-        judge(&InterPodAffinity, &required(app("p", "web"), "podAffinity", term).info(), &snapshot)[0].is_ok()
+        run_filter(&InterPodAffinity, &required(app("p", "web"), "podAffinity", term).info(), &snapshot)[0].is_ok()
     };
-    assert!(!near(json!({})));
-    assert!(near(json!({"namespaces": ["other"]})));
-    assert!(near(json!({"namespaceSelector": {}})));
-    assert!(near(json!({"namespaceSelector": {"matchLabels": {"team": "a"}}})));
-    assert!(!near(json!({"namespaceSelector": {"matchLabels": {"team": "b"}}})));
+    assert!(!satisfied(json!({})));
+    assert!(satisfied(json!({"namespaces": ["other"]})));
+    assert!(satisfied(json!({"namespaceSelector": {}})));
+    assert!(satisfied(json!({"namespaceSelector": {"matchLabels": {"team": "a"}}})));
+    assert!(!satisfied(json!({"namespaceSelector": {"matchLabels": {"team": "b"}}})));
 }
 
 #[test]
-fn preferences_attract_and_repel() {
+fn preferred_terms_raise_and_lower_scores() {
     let prefers = |side: &str| {
         app("p", "web").set(
             &["spec", "affinity", side, "preferredDuringSchedulingIgnoredDuringExecution"],

@@ -5,7 +5,7 @@ mod constraint;
 mod filter;
 mod score;
 
-use crate::framework::{Ask, Filter, Prepared, Rate, Score};
+use crate::framework::{Filter, Prepared, Rate, SchedulingInput, Score};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo};
 
@@ -19,12 +19,12 @@ impl Filter for PodTopologySpread {
         "PodTopologySpread"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        let constraints = Constraint::of(ask.pod, Strength::Hard);
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        let constraints = Constraint::of(input.pod, Strength::Hard);
         if constraints.is_empty() {
             Prepared::Skip
         } else {
-            Prepared::Check(Box::new(filter::Skew::new(ask, constraints)))
+            Prepared::Check(Box::new(filter::Skew::new(input, constraints)))
         }
     }
 
@@ -56,13 +56,14 @@ impl Score for PodTopologySpread {
         "PodTopologySpread"
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        let own = Constraint::of(ask.pod, Strength::Soft);
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+        let own = Constraint::of(input.pod, Strength::Soft);
         // A node that lacks one of the Pod's own topology keys is left out; the default keys are optional.
-        let (constraints, demand) =
-            if Constraint::has_any(ask.pod) { (own, true) } else { (Constraint::defaults(ask.replicas), false) };
-        (!constraints.is_empty())
-            .then(|| Box::new(score::Evenness::new(ask, constraints, demand, feasible)) as Box<dyn Rate>)
+        let (constraints, require_all_keys) =
+            if Constraint::has_any(input.pod) { (own, true) } else { (Constraint::defaults(input.replicas), false) };
+        (!constraints.is_empty()).then(|| {
+            Box::new(score::SpreadScores::new(input, constraints, require_all_keys, feasible)) as Box<dyn Rate>
+        })
     }
 }
 

@@ -4,13 +4,13 @@ use std::collections::{HashMap, HashSet};
 
 use super::constraint::Constraint;
 use super::count;
-use crate::framework::{Ask, MAX_SCORE, Rate};
+use crate::framework::{MAX_SCORE, Rate, SchedulingInput};
 use crate::model::NodeInfo;
 
-pub(super) struct Evenness<'a> {
+pub(super) struct SpreadScores<'a> {
     namespace: &'a str,
     constraints: Vec<Weighted<'a>>,
-    left_out: HashSet<&'a str>,
+    ignored_nodes: HashSet<&'a str>,
 }
 
 struct Weighted<'a> {
@@ -21,14 +21,20 @@ struct Weighted<'a> {
     weight: f64,
 }
 
-impl<'a> Evenness<'a> {
-    /// With `demand`, nodes that lack one of the topology keys are left out.
-    pub(super) fn new(ask: Ask<'a>, constraints: Vec<Constraint>, demand: bool, feasible: &[&'a NodeInfo]) -> Self {
-        let complete = |node: &NodeInfo| !demand || constraints.iter().all(|c| c.domain(node).is_some());
-        let left_out: HashSet<&str> = feasible.iter().filter(|node| !complete(node)).map(|node| node.name()).collect();
-        let inside: Vec<&&NodeInfo> = feasible.iter().filter(|node| complete(node)).collect();
+impl<'a> SpreadScores<'a> {
+    /// With `require_all_keys`, nodes that lack one of the topology keys are left out.
+    pub(super) fn new(
+        input: SchedulingInput<'a>,
+        constraints: Vec<Constraint>,
+        require_all_keys: bool,
+        feasible: &[&'a NodeInfo],
+    ) -> Self {
+        let complete = |node: &NodeInfo| !require_all_keys || constraints.iter().all(|c| c.domain(node).is_some());
+        let ignored_nodes: HashSet<&str> =
+            feasible.iter().filter(|node| !complete(node)).map(|node| node.name()).collect();
+        let scored: Vec<&&NodeInfo> = feasible.iter().filter(|node| complete(node)).collect();
         let counted: Vec<&'a NodeInfo> =
-            ask.snapshot.nodes().iter().map(AsRef::as_ref).filter(|node| complete(node)).collect();
+            input.snapshot.nodes().iter().map(AsRef::as_ref).filter(|node| complete(node)).collect();
         let weighted = constraints
             .iter()
             .map(|constraint| {
@@ -36,24 +42,24 @@ impl<'a> Evenness<'a> {
                 let domain = |node: &'a NodeInfo| constraint.domain(node).unwrap_or_default();
                 let mut pods: HashMap<&str, i64> = HashMap::new();
                 if !constraint.is_by_node() {
-                    pods.extend(inside.iter().map(|node| (domain(node), 0)));
-                    for node in counted.iter().filter(|node| constraint.includes(ask.pod, node)) {
+                    pods.extend(scored.iter().map(|node| (domain(node), 0)));
+                    for node in counted.iter().filter(|node| constraint.includes(input.pod, node)) {
                         if let Some(pods) = pods.get_mut(domain(node)) {
-                            *pods += count(node, ask.pod.namespace(), constraint);
+                            *pods += count(node, input.pod.namespace(), constraint);
                         }
                     }
                 }
-                let domains = if constraint.is_by_node() { inside.len() } else { pods.len() };
+                let domains = if constraint.is_by_node() { scored.len() } else { pods.len() };
                 Weighted { constraint: constraint.clone(), pods, weight: ((domains + 2) as f64).ln() }
             })
             .collect();
-        Self { namespace: ask.pod.namespace(), constraints: weighted, left_out }
+        Self { namespace: input.pod.namespace(), constraints: weighted, ignored_nodes }
     }
 }
 
-impl Rate for Evenness<'_> {
+impl Rate for SpreadScores<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
-        if self.left_out.contains(node.name()) {
+        if self.ignored_nodes.contains(node.name()) {
             return 0;
         }
         let cost = |weighted: &Weighted<'_>| {
@@ -69,11 +75,11 @@ impl Rate for Evenness<'_> {
     }
 
     fn normalize(&self, nodes: &[&NodeInfo], scores: &mut [i64]) {
-        let inside = |node: &NodeInfo| !self.left_out.contains(node.name());
-        let counted = || nodes.iter().zip(scores.iter()).filter(|(node, _)| inside(node)).map(|(_, score)| *score);
+        let scored = |node: &NodeInfo| !self.ignored_nodes.contains(node.name());
+        let counted = || nodes.iter().zip(scores.iter()).filter(|(node, _)| scored(node)).map(|(_, score)| *score);
         let (min, max) = (counted().min().unwrap_or_default(), counted().max().unwrap_or_default());
         for (node, score) in nodes.iter().zip(scores.iter_mut()) {
-            *score = match (inside(node), max) {
+            *score = match (scored(node), max) {
                 (false, _) => 0,
                 (true, 0) => MAX_SCORE,
                 (true, max) => MAX_SCORE * (max + min - *score) / max,

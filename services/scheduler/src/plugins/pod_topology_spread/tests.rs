@@ -3,7 +3,7 @@ use trireme_machinery::labels::Selector;
 
 use super::*;
 use crate::framework::Rejection;
-use crate::plugins::testing::{cluster, judge, rate};
+use crate::plugins::testing::{cluster, rate, run_filter};
 use crate::testing::{NodeBuilder, PodBuilder, node, pod};
 
 fn zoned(name: &str, zone: &str) -> NodeBuilder {
@@ -24,7 +24,7 @@ fn constrained(when: &str, more: Value) -> PodBuilder {
 }
 
 fn fits(pod: PodBuilder, nodes: Vec<NodeBuilder>, pods: Vec<PodBuilder>) -> Vec<Result<(), Rejection>> {
-    judge(&PodTopologySpread, &pod.info(), &cluster(nodes, pods))
+    run_filter(&PodTopologySpread, &pod.info(), &cluster(nodes, pods))
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn a_hard_constraint_keeps_zones_even() {
     let nodes = || vec![zoned("a", "x"), zoned("b", "y"), node("c")];
     let skewed = Err(Rejection::preemptible("node(s) didn't match pod topology spread constraints"));
     let unlabelled =
-        Err(Rejection::lasting("node(s) didn't match pod topology spread constraints (missing required label)"));
+        Err(Rejection::unresolvable("node(s) didn't match pod topology spread constraints (missing required label)"));
     let hard = || constrained("DoNotSchedule", json!({}));
     assert_eq!(fits(hard(), nodes(), vec![web("1").on("a")]), [skewed.clone(), Ok(()), unlabelled.clone()]);
     assert_eq!(fits(hard(), nodes(), vec![web("1").on("a"), web("2").on("b")]), [Ok(()), Ok(()), unlabelled.clone()]);
@@ -42,8 +42,8 @@ fn a_hard_constraint_keeps_zones_even() {
         fits(constrained("DoNotSchedule", json!({"minDomains": 3})), nodes(), vec![web("1").on("a"), web("2").on("b")]),
         [skewed.clone(), skewed.clone(), unlabelled]
     );
-    let going = web("1").on("a").set(&["metadata", "deletionTimestamp"], "2026-01-01T00:00:00Z".into());
-    assert_eq!(fits(hard(), nodes(), vec![going])[0], Ok(()));
+    let terminating = web("1").on("a").set(&["metadata", "deletionTimestamp"], "2026-01-01T00:00:00Z".into());
+    assert_eq!(fits(hard(), nodes(), vec![terminating])[0], Ok(()));
     assert_eq!(
         fits(hard(), nodes(), vec![web("1").on("a").set(&["metadata", "namespace"], "other".into())])[0],
         Ok(())
@@ -53,9 +53,9 @@ fn a_hard_constraint_keeps_zones_even() {
 #[test]
 fn nodes_that_the_pod_cannot_use_do_not_count() {
     let nodes = || vec![zoned("a", "x").label("d", "1"), zoned("b", "y")];
-    let picky = |more| constrained("DoNotSchedule", more).set(&["spec", "nodeSelector"], json!({"d": "1"}));
-    assert_eq!(fits(picky(json!({})), nodes(), vec![web("1").on("a")])[0], Ok(()));
-    assert!(fits(picky(json!({"nodeAffinityPolicy": "Ignore"})), nodes(), vec![web("1").on("a")])[0].is_err());
+    let with_selector = |more| constrained("DoNotSchedule", more).set(&["spec", "nodeSelector"], json!({"d": "1"}));
+    assert_eq!(fits(with_selector(json!({})), nodes(), vec![web("1").on("a")])[0], Ok(()));
+    assert!(fits(with_selector(json!({"nodeAffinityPolicy": "Ignore"})), nodes(), vec![web("1").on("a")])[0].is_err());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use trireme_client::storage::{self, BIND_COMPLETED, SELECTED_NODE, annotation};
 use trireme_machinery::quantity::Quantity;
 
 use super::is_reachable;
-use crate::framework::Ask;
+use crate::framework::SchedulingInput;
 use crate::model::{NodeInfo, PodClaim, PodInfo, Storage, selector};
 
 const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
@@ -50,9 +50,9 @@ pub(super) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
 
 impl<'a> PodClaims<'a> {
     /// Fails if the claims keep the Pod off every node.
-    pub(super) fn of(ask: Ask<'a>) -> Result<Self, String> {
-        let storage = ask.snapshot.storage();
-        let claims = ask.pod.claims.iter().map(|claim| usable_claim(ask.pod, claim, storage));
+    pub(super) fn of(input: SchedulingInput<'a>) -> Result<Self, String> {
+        let storage = input.snapshot.storage();
+        let claims = input.pod.claims.iter().map(|claim| usable_claim(input.pod, claim, storage));
         let (bound, unbound): (Vec<_>, Vec<_>) =
             claims.collect::<Result<Vec<_>, _>>()?.into_iter().partition(|claim| is_bound(claim));
         let delayed: Option<Vec<_>> = unbound.into_iter().map(|claim| DelayedClaim::of(claim, storage)).collect();

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use trireme_client::placement::node_term;
 use trireme_client::{Change, Object};
 
-use crate::framework::{Ask, Check, Filter, Prepared, Rejection, Reservation};
+use crate::framework::{Check, Filter, Prepared, Rejection, Reservation, SchedulingInput};
 use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{NodeInfo, PodInfo};
 use claims::PodClaims;
@@ -23,11 +23,11 @@ impl Filter for VolumeBinding {
         NAME
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>) -> Prepared<'a> {
-        if ask.pod.claims.is_empty() {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+        if input.pod.claims.is_empty() {
             return Prepared::Skip;
         }
-        match PodClaims::of(ask) {
+        match PodClaims::of(input) {
             Ok(claims) => Prepared::Check(Box::new(claims)),
             Err(reason) => Prepared::Refuse(reason),
         }

@@ -7,7 +7,7 @@ use trireme_machinery::quantity::Quantity;
 
 use super::claims::{Assignment, PodClaims, Source};
 use super::{NAME, VolumeBinding};
-use crate::framework::{Ask, MAX_SCORE, Rate, Score};
+use crate::framework::{MAX_SCORE, Rate, SchedulingInput, Score};
 use crate::model::NodeInfo;
 
 impl Score for VolumeBinding {
@@ -15,11 +15,11 @@ impl Score for VolumeBinding {
         NAME
     }
 
-    fn prepare<'a>(&self, ask: Ask<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        if ask.pod.claims.is_empty() {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+        if input.pod.claims.is_empty() {
             return None;
         }
-        Some(Box::new(PodClaims::of(ask).ok()?))
+        Some(Box::new(PodClaims::of(input).ok()?))
     }
 }
 

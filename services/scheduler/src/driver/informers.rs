@@ -73,17 +73,17 @@ impl Scheduler {
         match event.change {
             Change::Added(node) | Change::Updated { new: node, .. } => {
                 let name = node.metadata.name.clone().unwrap_or_default();
-                let happened = ClusterEvent::node(self.cache.node(&name), &node);
+                let cluster_event = ClusterEvent::node(self.cache.node(&name), &node);
                 self.cache.set_node(node);
-                if let Some(happened) = happened {
-                    self.happened(&happened, &wakes);
+                if let Some(cluster_event) = cluster_event {
+                    self.requeue_on(&cluster_event, &wakes);
                 }
             }
             Change::Deleted(node) => {
                 let name = node.metadata.name.clone().unwrap_or_default();
-                if let Some(known) = self.cache.node(&name).cloned() {
+                if let Some(existing) = self.cache.node(&name).cloned() {
                     self.cache.remove_node(&name);
-                    self.happened(&ClusterEvent::NodeGone(known), &wakes);
+                    self.requeue_on(&ClusterEvent::NodeGone(existing), &wakes);
                     self.check_permits();
                 }
             }
@@ -119,7 +119,7 @@ impl Scheduler {
                 self.cache.unnominate(&uid);
                 if let Some(pod) = self.cache.remove_pod(&uid) {
                     let node = self.cache.node(pod.node_name()).cloned();
-                    self.happened(&ClusterEvent::PodGone { pod, node }, &wakes);
+                    self.requeue_on(&ClusterEvent::PodGone { pod, node }, &wakes);
                     self.check_permits();
                 }
             }
@@ -130,17 +130,17 @@ impl Scheduler {
         let uid = pod.uid().to_owned();
         self.queue.remove(&uid);
         self.cache.unnominate(&uid);
-        let known = self.cache.pod(&uid).filter(|_| !self.cache.is_assumed(&uid)).cloned();
+        let existing = self.cache.pod(&uid).filter(|_| !self.cache.is_assumed(&uid)).cloned();
         self.cache.set_pod(pod.clone());
-        match known {
-            None => self.happened(&ClusterEvent::PodBound(pod), wakes),
+        match existing {
+            None => self.requeue_on(&ClusterEvent::PodBound(pod), wakes),
             Some(old) if pod.is_terminating() && !old.is_terminating() => {
                 // A victim is terminating: retry the Pods nominated for its node, to update their messages.
                 let node = pod.node_name();
                 self.queue.look_again(Instant::now(), |waiting| waiting.nominated_node() == node);
             }
             Some(old) if old.labels() != pod.labels() || old.requests != pod.requests => {
-                self.happened(&ClusterEvent::PodChanged { old, new: pod }, wakes);
+                self.requeue_on(&ClusterEvent::PodChanged { old, new: pod }, wakes);
             }
             Some(_) => {}
         }
@@ -148,8 +148,8 @@ impl Scheduler {
 
     fn pending(&mut self, pod: Arc<PodInfo>, wakes: Wakes) {
         let uid = pod.uid().to_owned();
-        let ours = pod.spec().and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or("default-scheduler");
-        if ours != self.parts.scheduler_name {
+        let scheduler_name = pod.spec().and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or("default-scheduler");
+        if scheduler_name != self.deps.scheduler_name {
             return;
         }
         if pod.is_terminating() {
@@ -178,7 +178,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn happened(&mut self, event: &ClusterEvent, wakes: &Wakes) {
+    pub(super) fn requeue_on(&mut self, event: &ClusterEvent, wakes: &Wakes) {
         let profile = &self.profile;
         self.queue.happened(wakes, Instant::now(), |plugins, pod| profile.helps(plugins, pod, event));
     }
