@@ -95,8 +95,8 @@ impl<K: Object> Api<K> {
 
     async fn send<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
         let what = self.resource.kind.clone();
-        let answer = self.client.request(request).await?;
-        decode(&what, &answer.body)
+        let response = self.client.request(request).await?;
+        decode(&what, &response.body)
     }
 
     /// Reads an object.
@@ -161,9 +161,9 @@ impl<K: Object> Api<K> {
                 known => return known,
             };
             if !error.is_unanswered() {
-                match self.find_made(object).await {
-                    Ok(made) => return made.ok_or(error),
-                    Err(look) if !look.is_outcome_unknown() => return Err(error),
+                match self.find_created(object).await {
+                    Ok(created) => return created.ok_or(error),
+                    Err(list_error) if !list_error.is_outcome_unknown() => return Err(error),
                     Err(_) => {}
                 }
             }
@@ -174,15 +174,15 @@ impl<K: Object> Api<K> {
 
     /// Finds the created object by listing, since upstream's roles allow controllers to list what they create but not
     /// always to get it.
-    async fn find_made(&self, object: &K) -> Result<Option<K>, Error> {
+    async fn find_created(&self, object: &K) -> Result<Option<K>, Error> {
         let name = object.meta().name.as_deref().unwrap_or_default();
         let found = self.list(&ListParams::default().fields(format!("metadata.name={name}"))).await?;
-        let made = found.items.into_iter().find(|found| found.meta().name.as_deref() == Some(name));
-        if let Some(made) = &made {
-            let (resource, effect) = (self.resource.clone(), Effect::Revision(made.revision()));
+        let created = found.items.into_iter().find(|found| found.meta().name.as_deref() == Some(name));
+        if let Some(created) = &created {
+            let (resource, effect) = (self.resource.clone(), Effect::Revision(created.revision()));
             context::note(Write { resource, key: ObjectKey::new(&self.namespace, name), effect });
         }
-        Ok(made)
+        Ok(created)
     }
 
     /// Replaces an object. If it has a resourceVersion, the update is conditional on it.
@@ -253,12 +253,12 @@ impl<K: Object> Api<K> {
         let mut request = self.request("delete", name);
         let params = options(params)?;
         request.options = if params.as_object().is_some_and(serde_json::Map::is_empty) { Value::Null } else { params };
-        let answer = self.client.request(request).await?;
-        let body: Value = decode("deleted object", &answer.body)?;
+        let response = self.client.request(request).await?;
+        let body: Value = decode("deleted object", &response.body)?;
         if body.get("kind").and_then(Value::as_str) == Some("Status") {
             return Ok(None);
         }
-        decode(&self.resource.kind, &answer.body).map(Some)
+        decode(&self.resource.kind, &response.body).map(Some)
     }
 
     /// Deletes the selected objects.

@@ -40,7 +40,7 @@ struct Inner {
     limiter: Option<Arc<Limiter>>,
     config: Config,
     /// The groups and versions of extension API servers, which only REST reaches.
-    elsewhere: RwLock<BTreeSet<(String, String)>>,
+    aggregated: RwLock<BTreeSet<(String, String)>>,
 }
 
 impl Client {
@@ -54,20 +54,20 @@ impl Client {
         let endpoint = config.resources_endpoint.as_deref();
         let grpc = endpoint.map(|endpoint| Grpc::new(&config, endpoint, bearer.clone())).transpose()?;
         let limiter = config.qps.map(|qps| Arc::new(Limiter::new(qps, config.burst)));
-        let elsewhere = RwLock::default();
-        Ok(Self { inner: Arc::new(Inner { rest, grpc, bearer, limiter, config, elsewhere }) })
+        let aggregated = RwLock::default();
+        Ok(Self { inner: Arc::new(Inner { rest, grpc, bearer, limiter, config, aggregated }) })
     }
 
     /// A client with another token, which shares this one's connections and rate limit.
     pub(crate) fn with_bearer(&self, bearer: Bearer) -> Self {
-        let (like, bearer) = (&self.inner, Arc::new(bearer));
+        let (base, bearer) = (&self.inner, Arc::new(bearer));
         let inner = Inner {
-            rest: like.rest.with_bearer(bearer.clone()),
-            grpc: like.grpc.as_ref().map(|grpc| grpc.with_bearer(bearer.clone())),
+            rest: base.rest.with_bearer(bearer.clone()),
+            grpc: base.grpc.as_ref().map(|grpc| grpc.with_bearer(bearer.clone())),
             bearer: Some(bearer),
-            limiter: like.limiter.clone(),
-            config: like.config.clone(),
-            elsewhere: RwLock::default(),
+            limiter: base.limiter.clone(),
+            config: base.config.clone(),
+            aggregated: RwLock::default(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -76,18 +76,18 @@ impl Client {
         // This runs for every call and the set is almost always empty, so it avoids cloning a key.
         let is_another = |(group, version): &(String, String)| *group != resource.group || *version != resource.version;
         match &self.inner.grpc {
-            Some(grpc) if self.inner.elsewhere.read().iter().all(is_another) => grpc,
+            Some(grpc) if self.inner.aggregated.read().iter().all(is_another) => grpc,
             _ => &self.inner.rest,
         }
     }
 
     /// Whether the gRPC endpoint responded that an extension API server serves the resource.
-    fn is_elsewhere<T>(&self, resource: &ApiResource, result: &Result<T, Error>) -> bool {
-        let said = result.as_ref().is_err_and(|error| error.has_cause(cause::SERVED_ELSEWHERE));
-        if said {
-            self.inner.elsewhere.write().insert(place(resource));
+    fn detect_aggregated<T>(&self, resource: &ApiResource, result: &Result<T, Error>) -> bool {
+        let is_aggregated = result.as_ref().is_err_and(|error| error.has_cause(cause::SERVED_ELSEWHERE));
+        if is_aggregated {
+            self.inner.aggregated.write().insert(group_version(resource));
         }
-        said
+        is_aggregated
     }
 
     /// The configuration, from which a client with another identity can be built.
@@ -122,14 +122,14 @@ impl Client {
     /// Waits without a timeout until the API server responds.
     pub async fn wait_until_reachable(&self) {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-        let mut told = false;
+        let mut logged = false;
         while let Err(error) = self.get_path("/version").await {
             if error.code().is_some_and(|c| c == 401 || c == 403) {
                 return;
             }
-            if !told {
+            if !logged {
                 tracing::info!(%error, "waiting for the API server");
-                told = true;
+                logged = true;
             }
             tokio::time::sleep(backoff.wait()).await;
         }
@@ -147,20 +147,20 @@ impl Client {
         }
         let (span, trace) = open_span(&request);
         let mut result = self.transport(&request.resource).call(&request, trace).instrument(span.clone()).await;
-        if self.is_elsewhere(&request.resource, &result) {
+        if self.detect_aggregated(&request.resource, &result) {
             result = self.inner.rest.call(&request, trace).instrument(span.clone()).await;
         }
         match &result {
-            Ok(answer) => {
-                for warning in self.told(answer) {
+            Ok(response) => {
+                for warning in self.warnings_to_log(response) {
                     tracing::warn!(verb = request.verb, resource = request.resource.plural, "{warning}");
                 }
                 if request.writes() {
-                    note_write(&request, answer);
+                    record_write(&request, response);
                 }
             }
             Err(error) => {
-                note_error(&span, error);
+                record_error(&span, error);
                 if let Some(bearer) = self.inner.bearer.as_ref().filter(|_| error.code() == Some(401)) {
                     bearer.refused().await;
                 }
@@ -170,19 +170,19 @@ impl Client {
     }
 
     /// The warnings that are logged.
-    fn told<'a>(&self, answer: &'a Answer) -> &'a [String] {
-        if self.inner.config.warnings { &answer.warnings } else { &[] }
+    fn warnings_to_log<'a>(&self, response: &'a Answer) -> &'a [String] {
+        if self.inner.config.warnings { &response.warnings } else { &[] }
     }
 
     pub(crate) async fn list(&self, request: &Request) -> Result<Listed, Error> {
         self.throttle().await;
         let (span, trace) = open_span(request);
         let mut result = self.transport(&request.resource).list(request, trace).instrument(span.clone()).await;
-        if self.is_elsewhere(&request.resource, &result) {
+        if self.detect_aggregated(&request.resource, &result) {
             result = self.inner.rest.list(request, trace).instrument(span.clone()).await;
         }
         if let Err(error) = &result {
-            note_error(&span, error);
+            record_error(&span, error);
         }
         result
     }
@@ -200,7 +200,7 @@ impl Client {
     }
 }
 
-fn place(resource: &ApiResource) -> (String, String) {
+fn group_version(resource: &ApiResource) -> (String, String) {
     (resource.group.clone(), resource.version.clone())
 }
 
@@ -235,7 +235,7 @@ fn open_span(request: &Request) -> (tracing::Span, Option<TraceParent>) {
     (span, trace)
 }
 
-fn note_error(span: &tracing::Span, error: &Error) {
+fn record_error(span: &tracing::Span, error: &Error) {
     if let Some(code) = error.code() {
         span.attribute(HTTP_STATUS, i64::from(code));
         span.attribute(ERROR_TYPE, code.to_string());
@@ -243,19 +243,19 @@ fn note_error(span: &tracing::Span, error: &Error) {
     span.fail(error.to_string());
 }
 
-fn note_write(request: &Request, answer: &Answer) {
+fn record_write(request: &Request, response: &Answer) {
     let name = match request.name.as_str() {
         // A created object's name is only in the response.
-        "" => deep::from_slice::<MetaObject>(&answer.body).unwrap_or_default().meta().name.clone(),
+        "" => deep::from_slice::<MetaObject>(&response.body).unwrap_or_default().meta().name.clone(),
         name => Some(name.to_owned()),
     };
     let name = name.unwrap_or_default();
     let effect = if request.verb == "delete" {
         let uid = request.options.pointer("/preconditions/uid").and_then(|u| u.as_str()).map(str::to_owned);
-        Effect::Deleted { uid, revision: answer.revision }
-    } else if answer.revision > 0 {
+        Effect::Deleted { uid, revision: response.revision }
+    } else if response.revision > 0 {
         // This holds for subresources too. One that stores nothing, such as a token, has no revision.
-        Effect::Revision(answer.revision)
+        Effect::Revision(response.revision)
     } else {
         return;
     };
@@ -269,13 +269,13 @@ mod tests {
     const KUBECONFIG: &str = "current-context: c\ncontexts: [{name: c, context: {cluster: c}}]\nclusters: [{name: c, cluster: {server: 'http://127.0.0.1:1'}}]\n";
 
     #[tokio::test]
-    async fn what_is_written_through_a_subresource_is_waited_for() {
+    async fn subresource_writes_are_recorded() {
         let namespaces = ApiResource::of::<k8s_openapi::api::core::v1::Namespace>();
         let written = async {
             for (subresource, revision) in [("", 4), ("status", 5), ("finalize", 6), ("token", 0)] {
                 let mut request = Request::new("update", &namespaces, "", "a");
                 subresource.clone_into(&mut request.subresource);
-                note_write(&request, &Answer { revision, ..Answer::default() });
+                record_write(&request, &Answer { revision, ..Answer::default() });
             }
         };
         let ((), writes) = context::scoped(None, None, false, written).await;
@@ -286,15 +286,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn warnings_are_told_unless_they_are_no_news() {
+    async fn warnings_are_logged_unless_disabled() {
         let config = Config::parse(KUBECONFIG.as_bytes(), std::path::Path::new("/"), None).unwrap();
-        let answer = Answer { warnings: vec!["v1 Endpoints is deprecated".to_owned()], ..Answer::default() };
-        assert_eq!(Client::new(config.clone()).unwrap().told(&answer).len(), 1);
+        let response = Answer { warnings: vec!["v1 Endpoints is deprecated".to_owned()], ..Answer::default() };
+        assert_eq!(Client::new(config.clone()).unwrap().warnings_to_log(&response).len(), 1);
         let quiet = Client::new(config.without_warnings()).unwrap();
-        assert!(quiet.told(&answer).is_empty());
+        assert!(quiet.warnings_to_log(&response).is_empty());
         // Controllers write as service accounts.
         assert!(
-            quiet.service_accounts().unwrap().client("kube-system", "endpoint-controller").told(&answer).is_empty()
+            quiet
+                .service_accounts()
+                .unwrap()
+                .client("kube-system", "endpoint-controller")
+                .warnings_to_log(&response)
+                .is_empty()
         );
     }
 }

@@ -68,7 +68,7 @@ pub async fn untraced<F: Future>(future: F) -> F::Output {
 }
 
 /// Runs `future` untraced and unfenced, for the client's own requests.
-pub(crate) async fn apart<F: Future>(future: F) -> F::Output {
+pub(crate) async fn detached<F: Future>(future: F) -> F::Output {
     SCOPE.scope(Arc::new(Scope { untraced: true, ..Scope::default() }), future).await
 }
 
@@ -105,12 +105,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_done_apart_is_under_no_claim() {
+    async fn detached_requests_are_unfenced() {
         let (controller, key, claim) = (String::new(), "a/b".to_owned(), "c".to_owned());
         let fence = Fence { controller, key, shard: 1, epoch: 5, claim };
         let seen = fenced(fence.clone(), async {
             let heartbeat = untraced(async { current_fence() }).await;
-            (heartbeat, apart(async { current_fence() }).await)
+            (heartbeat, detached(async { current_fence() }).await)
         });
         assert_eq!(seen.await, (Some(fence), None));
     }

@@ -38,7 +38,7 @@ pub fn guard(args: &ServingArgs, tasks: &Tasks) -> Result<Option<Guard>, Error> 
     let guard = Guard::new(args, authentication.clone().map(reviews), authorization.map(reviews))
         .map_err(|error| Error::Config(error.to_string()))?;
     if let Some(client) = authentication.filter(|_| guard.learns() && !flags.authentication_skip_lookup) {
-        tasks.spawn("published authorities", learn(client, guard.clone(), tasks.clone()));
+        tasks.spawn("published authorities", watch_client_cas(client, guard.clone(), tasks.clone()));
     }
     Ok(Some(guard))
 }
@@ -51,7 +51,7 @@ fn client(kubeconfig: Option<&Path>) -> Result<Option<Client>, Error> {
 }
 
 /// Passes the published CAs to the guard, now and whenever they change.
-async fn learn(client: Client, guard: Guard, tasks: Tasks) {
+async fn watch_client_cas(client: Client, guard: Guard, tasks: Tasks) {
     let name = format!("metadata.name={PUBLISHED}");
     let informer = Informer::<ConfigMap>::builder(&client).namespace(NAMESPACE).fields(name).start(&tasks);
     let mut changes = informer.subscribe();
@@ -69,8 +69,8 @@ impl Reviews for Client {
         Box::pin(async move {
             let spec = TokenReviewSpec { token: token.to_owned(), audiences: None };
             let review = TokenReview { spec, ..TokenReview::default() };
-            let answer = self.api::<TokenReview>().create(&PostParams::default(), &review).await;
-            let status = answer.map_err(|error| error.to_string())?.status.unwrap_or_default();
+            let response = self.api::<TokenReview>().create(&PostParams::default(), &review).await;
+            let status = response.map_err(|error| error.to_string())?.status.unwrap_or_default();
             if status.authenticated != Some(true) {
                 // A response with an error may be transient, so it must not be cached.
                 return status.error.filter(|error| !error.is_empty()).map_or(Ok(None), Err);
@@ -84,16 +84,17 @@ impl Reviews for Client {
         })
     }
 
-    fn allows<'a>(&'a self, caller: &'a Caller, wish: &'a Wish) -> Answer<'a, bool> {
+    fn allows<'a>(&'a self, caller: &'a Caller, attributes: &'a Wish) -> Answer<'a, bool> {
         Box::pin(async move {
-            let review = SubjectAccessReview { spec: question(caller, wish), ..SubjectAccessReview::default() };
-            let answer = self.api::<SubjectAccessReview>().create(&PostParams::default(), &review).await;
-            Ok(answer.map_err(|error| error.to_string())?.status.is_some_and(|status| status.allowed))
+            let review =
+                SubjectAccessReview { spec: access_review_spec(caller, attributes), ..SubjectAccessReview::default() };
+            let response = self.api::<SubjectAccessReview>().create(&PostParams::default(), &review).await;
+            Ok(response.map_err(|error| error.to_string())?.status.is_some_and(|status| status.allowed))
         })
     }
 }
 
-fn question(caller: &Caller, wish: &Wish) -> SubjectAccessReviewSpec {
+fn access_review_spec(caller: &Caller, attributes: &Wish) -> SubjectAccessReviewSpec {
     let mut spec = SubjectAccessReviewSpec {
         user: Some(caller.name.clone()),
         uid: Some(caller.uid.clone()).filter(|uid| !uid.is_empty()),
@@ -101,7 +102,7 @@ fn question(caller: &Caller, wish: &Wish) -> SubjectAccessReviewSpec {
         extra: (!caller.extra.is_empty()).then(|| caller.extra.clone()),
         ..SubjectAccessReviewSpec::default()
     };
-    match wish {
+    match attributes {
         Wish::Path { verb, path } => {
             spec.non_resource_attributes =
                 Some(NonResourceAttributes { path: Some(path.clone()), verb: Some(verb.clone()) });

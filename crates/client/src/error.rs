@@ -17,7 +17,7 @@ pub enum Error {
     #[error("{0}")]
     Api(Box<Status>),
     /// The connection failed or broke before the response. The outcome of a write is unknown.
-    #[error("cannot reach {endpoint}: {}", whole(.source))]
+    #[error("cannot reach {endpoint}: {}", error_chain(.source))]
     Unreachable {
         /// The server's address.
         endpoint: String,
@@ -25,7 +25,7 @@ pub enum Error {
         source: Source,
     },
     /// A stream ended unexpectedly.
-    #[error("the watch stream ended: {}", whole(.0))]
+    #[error("the watch stream ended: {}", error_chain(.0))]
     Disconnected(#[source] Source),
     /// A response could not be decoded.
     #[error("cannot read {what}: {source}")]
@@ -47,7 +47,7 @@ pub enum Error {
     #[error("{0}")]
     Config(String),
     /// The shard lease was lost, so the request was not sent.
-    #[error("claim {0} is not held any more")]
+    #[error("shard lease {0} is no longer held")]
     ClaimLost(String),
 }
 
@@ -170,7 +170,7 @@ impl Error {
 }
 
 /// Formats an error with its sources, since a transport's own message says little ("client error").
-pub(crate) fn whole(error: &dyn std::error::Error) -> String {
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_behind_an_error_stays_with_it() {
+    fn errors_keep_their_source() {
         let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
         let error = Error::unreachable("https://x", refused);
         let source = error.source().unwrap().downcast_ref::<Source>().unwrap();

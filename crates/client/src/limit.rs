@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_goes_at_once_and_the_rest_by_rate() {
+    async fn allows_a_burst_then_limits_the_rate() {
         let limiter = Limiter::new(10.0, 5);
         let start = Instant::now();
         for _ in 0..5 {

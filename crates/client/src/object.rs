@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dynamic_object_keeps_what_it_does_not_know() {
+    fn a_dynamic_object_keeps_unknown_fields() {
         let value = json!({"apiVersion": "x/v1", "kind": "X", "metadata": {"name": "a", "resourceVersion": "7"}, "strange": [1]});
         let mut object: DynObject = serde_json::from_value(value).unwrap();
         assert_eq!(Object::revision(&object), 7);

@@ -16,9 +16,9 @@ pub(crate) struct Scope {
 
 impl Scope {
     /// The lease's shards or, without one, everything.
-    pub(crate) fn of(claim: Option<&ShardLease>) -> Self {
+    pub(crate) fn of(lease: Option<&ShardLease>) -> Self {
         let everything = || watch::channel(Arc::new(Holdings::new(1, [(0, 0)]))).1;
-        Self { state: claim.map_or_else(everything, ShardLease::watch) }
+        Self { state: lease.map_or_else(everything, ShardLease::watch) }
     }
 
     /// The current holdings.

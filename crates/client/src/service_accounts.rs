@@ -57,7 +57,7 @@ impl ServiceAccounts {
 impl Issuer for Account {
     async fn issue(&self) -> Result<(Duration, String), Error> {
         // This runs during a reconciliation, whose fence does not cover the account's shard.
-        let token = context::apart(self.token()).await?;
+        let token = context::detached(self.token()).await?;
         Ok((LIFETIME * 4 / 5, token))
     }
 }

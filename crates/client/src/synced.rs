@@ -116,7 +116,13 @@ impl Synced {
         R: Future<Output = i64> + Send + 'static,
     {
         let changed = Arc::new(Notify::new());
-        let writer = Writer { leases: client.namespaced(NAMESPACE), settings, written: None, revision: 0, told: false };
+        let writer = Writer {
+            leases: client.namespaced(NAMESPACE),
+            settings,
+            written: None,
+            revision: 0,
+            rejection_logged: false,
+        };
         tasks.spawn("synced", context::untraced(writer.run(changed.clone(), reach)));
         Self { changed }
     }
@@ -133,7 +139,7 @@ struct Writer {
     written: Option<Lease>,
     revision: i64,
     /// A rejection has been logged since the last renewal.
-    told: bool,
+    rejection_logged: bool,
 }
 
 impl Writer {
@@ -160,16 +166,16 @@ impl Writer {
         }
     }
 
-    /// Tries to renew the Lease. A rejection is logged only if it `lasts`, since a starting cluster has no roles yet.
-    async fn try_renew(&mut self, lasts: bool) -> bool {
+    /// Tries to renew the Lease. A rejection is logged only if `is_persistent`, since a starting cluster has no roles yet.
+    async fn try_renew(&mut self, is_persistent: bool) -> bool {
         match timeout(RENEWAL / 2, self.renew()).await {
             Ok(Ok(())) => {
-                self.told = false;
+                self.rejection_logged = false;
                 return true;
             }
-            Ok(Err(error)) if error.code() == Some(403) && lasts && !self.told => {
+            Ok(Err(error)) if error.code() == Some(403) && is_persistent && !self.rejection_logged => {
                 tracing::warn!(lease = self.settings.name(), %error, "cannot publish this component's synced revision");
-                self.told = true;
+                self.rejection_logged = true;
             }
             Ok(Err(error)) => tracing::debug!(%error, "failed to renew the lease"),
             Err(_) => tracing::debug!("timed out renewing the lease"),

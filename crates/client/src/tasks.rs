@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_panic_is_the_services_failure() {
+    async fn a_panic_fails_the_service() {
         let service = service::Tasks::new(CancellationToken::new());
         let tasks = Tasks::from(service.clone());
         tasks.spawn("waits", std::future::pending());

@@ -10,7 +10,7 @@ use crate::config::Token;
 use crate::error::Error;
 
 /// A token file is read again after this time. Kubelets renew projected tokens long before they expire.
-const FRESH: Duration = Duration::from_secs(60);
+const REREAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Provides the bearer token.
 pub(crate) struct Bearer {
@@ -68,8 +68,8 @@ impl Bearer {
             return Ok(header.clone());
         }
         let fresh = match &self.source {
-            Source::Fixed(header) => Ok((FRESH, header.clone())),
-            Source::File(path) => read(path).map(|token| (FRESH, token)),
+            Source::Fixed(header) => Ok((REREAD_INTERVAL, header.clone())),
+            Source::File(path) => read(path).map(|token| (REREAD_INTERVAL, token)),
             Source::Requested(issuer) => issuer.issue().await.map(|(fresh, token)| (fresh, format!("Bearer {token}"))),
         };
         match (fresh, &*cached) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use trireme_telemetry::{Cause, Parent, TraceParent};
 
 /// The number of causes kept per key. The newest are kept.
-const KEPT: usize = 16;
+const MAX_CAUSES: usize = 16;
 
 /// The merged causes that queued a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,9 +34,9 @@ impl Wakes {
                 self.causes.push(cause);
             }
         }
-        if self.causes.len() > KEPT {
+        if self.causes.len() > MAX_CAUSES {
             self.causes.sort_by_key(newest_of);
-            self.causes.drain(..self.causes.len() - KEPT);
+            self.causes.drain(..self.causes.len() - MAX_CAUSES);
         }
     }
 
@@ -69,7 +69,7 @@ impl Reacted {
                 self.intents.push_back(intent);
             }
         }
-        while self.intents.len() > KEPT {
+        while self.intents.len() > MAX_CAUSES {
             self.intents.pop_front();
         }
     }
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_intent_that_was_not_reacted_to() {
+    fn prefers_the_newest_unhandled_intent() {
         let woken = wakes(&[write(1, 1000), write(2, 1002), status(3, 1005, write(1, 1000))]);
         let (parent, links) = super::parent(&woken, &Reacted::default(), 1010 * SECOND, WINDOW);
         assert_eq!(parent, Parent::Remote(span(2)));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn else_the_newest_cause() {
+    fn falls_back_to_the_newest_cause() {
         let mut reacted = Reacted::default();
         reacted.note(&wakes(&[write(1, 1000)]));
         let woken = wakes(&[status(3, 1005, write(1, 1000)), status(4, 1006, write(1, 1000))]);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_cause_is_a_link_of_a_root() {
+    fn an_old_cause_is_only_linked() {
         let woken = wakes(&[write(1, 1000)]);
         let (parent, links) = super::parent(&woken, &Reacted::default(), 2000 * SECOND, WINDOW);
         assert_eq!(parent, Parent::Root);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nothing_caused_is_a_root() {
+    fn no_cause_starts_a_root_span() {
         let (parent, links) = super::parent(&Wakes::default(), &Reacted::default(), 0, WINDOW);
         assert_eq!((parent, links.len()), (Parent::Root, 0));
     }
@@ -162,7 +162,7 @@ mod tests {
     fn many_wakes_keep_the_newest() {
         let all: Vec<Cause> = (1..=40).map(|i| write(i, i64::from(i))).collect();
         let kept = wakes(&all);
-        assert_eq!(kept.causes().len(), KEPT);
+        assert_eq!(kept.causes().len(), MAX_CAUSES);
         assert_eq!(kept.causes().last(), Some(&write(40, 40)));
     }
 }

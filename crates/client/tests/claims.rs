@@ -1,4 +1,4 @@
-//! One holder at a time, and none that writes after it lost.
+//! Shard leases: there is one holder at a time, and a former holder cannot write.
 
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ use trireme_client::{PostParams, ShardLease, Tasks, context};
 use trireme_machinery::shard::{Range, SELECTOR};
 use trireme_testkit::poll::{self, TIMEOUT};
 
-use crate::fake::{Ask, revision_of};
-use crate::{Door, Stage, connect, over_both_doors};
+use crate::fake::{ApiRequest, revision_of};
+use crate::{Fixture, Transport, connect, over_both_transports};
 
-over_both_doors!(
-    one_of_two_holds_and_gives_back,
-    a_silent_holder_is_replaced,
-    a_silent_holder_has_the_time_it_claimed,
-    a_lost_holder_cannot_write,
+over_both_transports!(
+    one_worker_holds_the_lease_until_it_releases_it,
+    an_expired_holder_is_replaced,
+    expiry_honors_the_holders_duration,
+    a_former_holder_cannot_write,
     shards_are_shared,
-    who_has_what_is_told,
-    an_election_before_leaves_the_shards_free,
-    a_shard_that_stays_after_all_begins_anew,
-    what_was_changed_by_hand_is_written_anew,
-    a_single_claim_that_was_changed_by_hand_is_taken_again,
-    a_dead_worker_is_found_out_whoever_its_lease_names,
+    the_overview_reports_holders,
+    an_earlier_election_does_not_block_sharding,
+    a_cancelled_handover_starts_a_new_epoch,
+    edited_leases_are_rewritten,
+    an_edited_single_lease_is_reacquired,
+    a_dead_worker_expires_despite_an_edited_holder,
 );
 
 const CLAIM: &str = "trireme-test-0";
@@ -35,9 +35,9 @@ fn settings() -> Settings {
     Settings::single(CLAIM, "host").duration(DURATION)
 }
 
-/// What one Lease went through: its holder and when that holder last gave a sign of life, version by version.
-fn history(stage: &Stage, name: &str) -> Vec<(String, jiff::Timestamp)> {
-    let (all, _) = stage.fake.since(0, "leases").unwrap();
+/// The holder and renewal time of each version of a Lease.
+fn history(fixture: &Fixture, name: &str) -> Vec<(String, jiff::Timestamp)> {
+    let (all, _) = fixture.fake.since(0, "leases").unwrap();
     all.iter()
         .filter(|one| one.object["metadata"]["name"] == name)
         .map(|one| {
@@ -47,18 +47,18 @@ fn history(stage: &Stage, name: &str) -> Vec<(String, jiff::Timestamp)> {
         .collect()
 }
 
-async fn one_of_two_holds_and_gives_back(stage: Stage) {
+async fn one_worker_holds_the_lease_until_it_releases_it(fixture: Fixture) {
     let (first_tasks, second_tasks) = (Tasks::new(CancellationToken::new()), Tasks::new(CancellationToken::new()));
-    let first = ShardLease::start(&stage.client, settings(), &first_tasks);
+    let first = ShardLease::start(&fixture.client, settings(), &first_tasks);
     let epoch = first.entered("").await.epoch();
-    let second = ShardLease::start(&stage.client, settings(), &second_tasks);
-    // Where there are fences the holder gives its signs of life in a Lease of its own.
+    let second = ShardLease::start(&fixture.client, settings(), &second_tasks);
+    // With fences, the holder renews a worker Lease of its own.
     let id = first.identity().rsplit_once('_').unwrap().1;
-    let alive = if stage.door == Door::Grpc { format!("trireme-worker-{id}") } else { CLAIM.to_owned() };
+    let alive = if fixture.transport == Transport::Grpc { format!("trireme-worker-{id}") } else { CLAIM.to_owned() };
     poll::holds("the holder renews beyond the claim's duration", || {
-        let signs = history(&stage, &alive);
-        let last = signs.last().unwrap().1;
-        signs.first().is_some_and(|first| last.duration_since(first.1).unsigned_abs() > DURATION * 3 / 2)
+        let renewals = history(&fixture, &alive);
+        let last = renewals.last().unwrap().1;
+        renewals.first().is_some_and(|first| last.duration_since(first.1).unsigned_abs() > DURATION * 3 / 2)
     })
     .await
     .unwrap();
@@ -66,60 +66,60 @@ async fn one_of_two_holds_and_gives_back(stage: Stage) {
     assert!(second.holdings().epoch(0).is_none());
     first_tasks.shutdown().await;
     timeout(TIMEOUT, second.entered("")).await.unwrap();
-    // It was never taken, and what was given back is free at once: nobody's silence was waited for.
-    let mut holders: Vec<String> = history(&stage, CLAIM).into_iter().map(|(holder, _)| holder).collect();
+    // It was never taken over, and the release took effect without waiting for an expiry.
+    let mut holders: Vec<String> = history(&fixture, CLAIM).into_iter().map(|(holder, _)| holder).collect();
     holders.dedup();
     holders.retain(|holder| !holder.is_empty());
     assert_eq!(holders, [first.identity(), second.identity()]);
     second_tasks.shutdown().await;
 }
 
-async fn a_silent_holder_is_replaced(stage: Stage) {
-    // Looks count together although their answers come unevenly.
-    stage.fake.uneven.send_replace(DURATION / 12);
-    replaced_after(stage, DURATION).await;
+async fn an_expired_holder_is_replaced(fixture: Fixture) {
+    // Reads count as continuous although their latency varies.
+    fixture.fake.get_delay.send_replace(DURATION / 12);
+    replaced_after(fixture, DURATION).await;
 }
 
-async fn a_silent_holder_has_the_time_it_claimed(stage: Stage) {
-    replaced_after(stage, DURATION + Duration::from_secs(2)).await;
+async fn expiry_honors_the_holders_duration(fixture: Fixture) {
+    replaced_after(fixture, DURATION + Duration::from_secs(2)).await;
 }
 
-/// A holder of so long a claim goes silent.
-async fn replaced_after(stage: Stage, duration: Duration) {
-    // The first worker's way to the server is cut for good.
-    let first_client = connect(stage.door, &stage.fake).await;
+/// A holder with this lease duration stops renewing.
+async fn replaced_after(fixture: Fixture, duration: Duration) {
+    // The first worker is disconnected permanently.
+    let first_client = connect(fixture.transport, &fixture.fake).await;
     let dead = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let first = {
         let client = first_client.clone();
         let _inside = dead.enter();
-        ShardLease::start(&client, settings().duration(duration), &stage.tasks)
+        ShardLease::start(&client, settings().duration(duration), &fixture.tasks)
     };
     let old = first.entered("").await.epoch();
     dead.shutdown_background();
     let started = Instant::now();
-    let second = ShardLease::start(&stage.client, settings(), &stage.tasks);
+    let second = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
     let new = timeout(TIMEOUT, second.entered("")).await.unwrap().epoch();
     assert!(new > old);
     assert!(started.elapsed() >= duration, "taken over too early: {:?}", started.elapsed());
 }
 
-async fn a_lost_holder_cannot_write(stage: Stage) {
-    let claim = ShardLease::start(&stage.client, settings(), &stage.tasks);
+async fn a_former_holder_cannot_write(fixture: Fixture) {
+    let claim = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
     let hold = claim.entered("").await;
     let fence = hold.fence("test", "default/a");
-    let maps = stage.client.namespaced::<ConfigMap>("default");
+    let maps = fixture.client.namespaced::<ConfigMap>("default");
     let map: ConfigMap = serde_json::from_value(json!({"metadata": {"name": "a"}})).unwrap();
     context::fenced(fence.clone(), maps.create(&PostParams::default(), &map)).await.unwrap();
-    if stage.door == Door::Rest {
+    if fixture.transport == Transport::Rest {
         // A foreign server does not know fences.
         return;
     }
-    // Somebody else writes the record.
-    let (leases, _) = stage.fake.list("leases", "kube-system");
+    // Another worker writes the record.
+    let (leases, _) = fixture.fake.list("leases", "kube-system");
     let record = leases.into_iter().map(|(l, _)| l).find(|l| l["metadata"]["name"] == CLAIM).unwrap();
     let mut moved = record.clone();
     moved["spec"]["holderIdentity"] = json!("other_worker");
-    let ask = Ask {
+    let request = ApiRequest {
         verb: "update".into(),
         resource: "leases".into(),
         namespace: "kube-system".into(),
@@ -127,11 +127,11 @@ async fn a_lost_holder_cannot_write(stage: Stage) {
         body: moved,
         ..Default::default()
     };
-    stage.fake.handle(ask).unwrap();
+    fixture.fake.handle(request).unwrap();
     let mut other = map.clone();
     other.metadata.name = Some("b".into());
-    let refused = context::fenced(fence.clone(), maps.create(&PostParams::default(), &other)).await.unwrap_err();
-    assert!(refused.is_claim_lost() && !refused.is_outcome_unknown());
+    let rejected = context::fenced(fence.clone(), maps.create(&PostParams::default(), &other)).await.unwrap_err();
+    assert!(rejected.is_claim_lost() && !rejected.is_outcome_unknown());
     claim.doubt();
     timeout(TIMEOUT, hold.lost()).await.unwrap();
     // The other has no Lease: it is taken back, in a later epoch.
@@ -149,84 +149,85 @@ fn held(claim: &ShardLease) -> Vec<u32> {
     claim.holdings().iter().map(|(shard, _)| shard).collect()
 }
 
-async fn shards_are_shared(stage: Stage) {
-    let first = ShardLease::start(&stage.client, sharded(), &stage.tasks);
-    if stage.door == Door::Rest {
+async fn shards_are_shared(fixture: Fixture) {
+    let first = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    if fixture.transport == Transport::Rest {
         // A foreign server knows no fences: one leads, over everything.
         timeout(TIMEOUT, first.entered("")).await.unwrap();
         assert_eq!((first.holdings().shards(), held(&first)), (1, vec![0]));
         return;
     }
     poll::holds("the first has all", || held(&first).len() == SHARDS as usize).await.unwrap();
-    // What is counted decides: one shard is as much as all others.
+    // Key counts determine the balance: one shard weighs as much as all others.
     first.weigh((0..SHARDS).map(|shard| (shard, if shard == 2 { 500 } else { 100 })).collect());
     poll::holds("the keys are counted", || first.overview().workers.iter().any(|w| w.keys == 1000)).await.unwrap();
     let busy = first.entered("team-a").await;
     let tasks = Tasks::new(CancellationToken::new());
     // The number of shards was decided by the first.
     let second =
-        ShardLease::start(&stage.client, Settings::sharded("trireme-test", 99, "host").duration(DURATION), &tasks);
+        ShardLease::start(&fixture.client, Settings::sharded("trireme-test", 99, "host").duration(DURATION), &tasks);
     poll::holds("they share", || held(&second) == [2]).await.unwrap();
     assert_eq!(second.holdings().shards(), SHARDS);
     drop(busy);
-    // What ends in order leaves nothing behind.
+    // A graceful shutdown releases everything.
     tasks.shutdown().await;
     assert!(held(&second).is_empty());
     poll::holds("the first has all again", || held(&first).len() == SHARDS as usize).await.unwrap();
 }
 
-async fn who_has_what_is_told(stage: Stage) {
-    let claim = ShardLease::start(&stage.client, sharded(), &stage.tasks);
+async fn the_overview_reports_holders(fixture: Fixture) {
+    let claim = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
     timeout(TIMEOUT, claim.entered("team-a")).await.unwrap();
     let shown = || {
         let overview = serde_json::to_value(claim.overview()).unwrap();
         let shards = overview["shards"].as_array().unwrap().clone();
         let all = shards.len() == claim.holdings().shards() as usize;
-        let told = |shard: &serde_json::Value| shard["holder"] == claim.identity() && shard["since"].is_string();
-        all && shards.iter().all(told) && overview["workers"][0]["shards"] == shards.len()
+        let is_reported = |shard: &serde_json::Value| shard["holder"] == claim.identity() && shard["since"].is_string();
+        all && shards.iter().all(is_reported) && overview["workers"][0]["shards"] == shards.len()
     };
-    poll::holds("it is told who has what", shown).await.unwrap();
+    poll::holds("the overview lists the holders", shown).await.unwrap();
 }
 
-async fn an_election_before_leaves_the_shards_free(stage: Stage) {
-    let (tasks, foreign) = (Tasks::new(CancellationToken::new()), connect(Door::Rest, &stage.fake).await);
+async fn an_earlier_election_does_not_block_sharding(fixture: Fixture) {
+    let (tasks, foreign) = (Tasks::new(CancellationToken::new()), connect(Transport::Rest, &fixture.fake).await);
     let before = ShardLease::start(&foreign, sharded(), &tasks);
     timeout(TIMEOUT, before.entered("")).await.unwrap();
     tasks.shutdown().await;
     // Its Lease has the name of the group's, and stays.
-    let after = ShardLease::start(&stage.client, sharded(), &stage.tasks);
-    let all = if stage.door == Door::Rest { 1 } else { SHARDS };
+    let after = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    let all = if fixture.transport == Transport::Rest { 1 } else { SHARDS };
     poll::holds("all of it is held", || held(&after).len() == all as usize).await.unwrap();
 }
 
-async fn a_shard_that_stays_after_all_begins_anew(stage: Stage) {
-    if stage.door == Door::Rest {
-        // Nothing is cut there, so nothing moves.
+async fn a_cancelled_handover_starts_a_new_epoch(fixture: Fixture) {
+    if fixture.transport == Transport::Rest {
+        // There is only one shard over REST, so nothing moves.
         return;
     }
-    let first = ShardLease::start(&stage.client, sharded(), &stage.tasks);
+    let first = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
     poll::holds("the first has all", || held(&first).len() == SHARDS as usize).await.unwrap();
     let before = first.holdings();
-    // In every shard something goes on.
+    // Start an operation in every shard.
     let mut busy = Vec::new();
     for shard in 0..SHARDS {
-        let place = (0..).map(|n| format!("team-{n}")).find(|place| before.shard_of(place) == shard).unwrap();
-        busy.push(first.entered(&place).await);
+        let namespace_in =
+            (0..).map(|n| format!("team-{n}")).find(|namespace_in| before.shard_of(namespace_in) == shard).unwrap();
+        busy.push(first.entered(&namespace_in).await);
     }
     let tasks = Tasks::new(CancellationToken::new());
-    let second = ShardLease::start(&stage.client, sharded(), &tasks);
-    poll::holds("one is on its way", || held(&first).len() < SHARDS as usize).await.unwrap();
+    let second = ShardLease::start(&fixture.client, sharded(), &tasks);
+    poll::holds("a handover has started", || held(&first).len() < SHARDS as usize).await.unwrap();
     let leaving = (0..SHARDS).find(|shard| first.holdings().epoch(*shard).is_none()).unwrap();
     tasks.shutdown().await;
     assert!(held(&second).is_empty());
     poll::holds("the first has all again", || held(&first).len() == SHARDS as usize).await.unwrap();
-    // Whoever worked there and did not hear of it would take what it missed for done.
+    // Without a new epoch, a controller would never reconcile the keys that it dropped.
     assert!(first.holdings().epoch(leaving) > before.epoch(leaving));
 }
 
-/// Somebody changes a Lease.
-fn change(stage: &Stage, lease: &str, change: &Value) {
-    let ask = Ask {
+/// Patches a Lease, as a user might.
+fn change(fixture: &Fixture, lease: &str, change: &Value) {
+    let request = ApiRequest {
         verb: "patch".into(),
         resource: "leases".into(),
         namespace: "kube-system".into(),
@@ -234,7 +235,7 @@ fn change(stage: &Stage, lease: &str, change: &Value) {
         body: change.clone(),
         ..Default::default()
     };
-    stage.fake.handle(ask).unwrap();
+    fixture.fake.handle(request).unwrap();
 }
 
 fn role(value: &str) -> Value {
@@ -253,14 +254,14 @@ fn shards(value: &str) -> Value {
     json!({"metadata": {"annotations": {"trireme.dev/shards": value}}})
 }
 
-/// The Lease of a worker that claims with fences.
+/// The name of the worker Lease of a worker that uses fences.
 fn worker_lease(claim: &ShardLease) -> String {
     format!("trireme-worker-{}", claim.identity().rsplit_once('_').unwrap().1)
 }
 
-/// The worker has so many shards, which are all, and each Lease says so.
-fn in_order(stage: &Stage, claim: &ShardLease, shards: u32) -> bool {
-    let (leases, _) = stage.fake.list("leases", "kube-system");
+/// Whether the worker holds all `shards` shards, and every Lease agrees.
+fn is_consistent(fixture: &Fixture, claim: &ShardLease, shards: u32) -> bool {
+    let (leases, _) = fixture.fake.list("leases", "kube-system");
     let find = |name: &str, role: &str| {
         let labels = json!({"trireme.dev/claims": "trireme-test", "trireme.dev/lease": role});
         let mut leases = leases.iter().map(|(lease, _)| lease);
@@ -282,13 +283,13 @@ fn in_order(stage: &Stage, claim: &ShardLease, shards: u32) -> bool {
         && (0..shards).all(is_held)
 }
 
-async fn what_was_changed_by_hand_is_written_anew(stage: Stage) {
-    if stage.door == Door::Rest {
+async fn edited_leases_are_rewritten(fixture: Fixture) {
+    if fixture.transport == Transport::Rest {
         // There is one Lease, and its holder writes it all the time.
         return;
     }
-    let claim = ShardLease::start(&stage.client, sharded(), &stage.tasks);
-    poll::holds("all is held", || in_order(&stage, &claim, SHARDS)).await.unwrap();
+    let claim = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    poll::holds("all is held", || is_consistent(&fixture, &claim, SHARDS)).await.unwrap();
     let worker = worker_lease(&claim);
     let same_id = format!("x_{}", claim.identity().rsplit_once('_').unwrap().1);
     let changes = [
@@ -305,55 +306,55 @@ async fn what_was_changed_by_hand_is_written_anew(stage: Stage) {
         (worker.as_str(), role("x")),
         (worker.as_str(), group("x")),
         (worker.as_str(), holder("x")),
-        // Other numbers are other keys.
+        // Another shard count changes the key ranges.
         ("trireme-test", shards("4")),
         ("trireme-test", shards("6")),
     ];
     for (lease, changed) in changes {
-        change(&stage, lease, &changed);
+        change(&fixture, lease, &changed);
         let number = if changed == shards("4") { 4 } else { SHARDS };
         let what = format!("{lease} after {changed}");
-        poll::holds(&what, || in_order(&stage, &claim, number)).await.unwrap();
+        poll::holds(&what, || is_consistent(&fixture, &claim, number)).await.unwrap();
     }
 }
 
-async fn a_single_claim_that_was_changed_by_hand_is_taken_again(stage: Stage) {
-    let claim = ShardLease::start(&stage.client, settings(), &stage.tasks);
+async fn an_edited_single_lease_is_reacquired(fixture: Fixture) {
+    let claim = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
     for changed in [role("x"), group("x")] {
         let before = timeout(TIMEOUT, claim.entered("")).await.unwrap();
-        change(&stage, CLAIM, &changed);
-        if stage.door == Door::Grpc {
+        change(&fixture, CLAIM, &changed);
+        if fixture.transport == Transport::Grpc {
             timeout(TIMEOUT, before.lost()).await.unwrap();
             assert!(timeout(TIMEOUT, claim.entered("")).await.unwrap().epoch() > before.epoch());
         }
     }
 }
 
-async fn a_dead_worker_is_found_out_whoever_its_lease_names(stage: Stage) {
-    if stage.door == Door::Rest {
+async fn a_dead_worker_expires_despite_an_edited_holder(fixture: Fixture) {
+    if fixture.transport == Transport::Rest {
         // Workers have no Leases there.
         return;
     }
-    let client = connect(stage.door, &stage.fake).await;
+    let client = connect(fixture.transport, &fixture.fake).await;
     let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let dead = {
         let _inside = process.enter();
-        ShardLease::start(&client, sharded(), &stage.tasks)
+        ShardLease::start(&client, sharded(), &fixture.tasks)
     };
     poll::holds("the first has all", || held(&dead).len() == SHARDS as usize).await.unwrap();
     process.shutdown_background();
-    change(&stage, &worker_lease(&dead), &holder("x"));
-    let next = ShardLease::start(&stage.client, sharded(), &stage.tasks);
-    poll::holds("the next has all", || in_order(&stage, &next, SHARDS)).await.unwrap();
+    change(&fixture, &worker_lease(&dead), &holder("x"));
+    let next = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    poll::holds("the next has all", || is_consistent(&fixture, &next, SHARDS)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_election_waits_for_those_that_claim_with_fences() {
-    let stage = Stage::new(Door::Rest).await;
-    let elected = ShardLease::start(&stage.client, sharded(), &stage.tasks);
+async fn an_election_yields_to_fenced_workers() {
+    let fixture = Fixture::new(Transport::Rest).await;
+    let elected = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
     let hold = timeout(TIMEOUT, elected.entered("")).await.unwrap();
     let tasks = Tasks::new(CancellationToken::new());
-    let fenced = ShardLease::start(&connect(Door::Grpc, &stage.fake).await, sharded(), &tasks);
+    let fenced = ShardLease::start(&connect(Transport::Grpc, &fixture.fake).await, sharded(), &tasks);
     timeout(TIMEOUT, hold.lost()).await.unwrap();
     poll::holds("the other has all shards", || held(&fenced).len() == SHARDS as usize).await.unwrap();
     assert!(held(&elected).is_empty());

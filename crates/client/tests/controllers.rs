@@ -1,4 +1,4 @@
-//! The engine: one worker a key, back-off, its own writes seen before the next round.
+//! The controller runtime: mutual exclusion per key, backoff, and read-your-writes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,19 +12,19 @@ use trireme_client::{
 };
 use trireme_testkit::poll;
 
-use crate::{Stage, over_both_doors};
+use crate::{Fixture, over_both_transports};
 
-over_both_doors!(
-    makes_no_child_twice,
-    failures_come_back,
+over_both_transports!(
+    creates_no_duplicate_children,
+    failures_are_retried,
     a_panic_is_a_failure,
     requeues_after,
-    looks_again,
-    who_is_behind_misses_nothing,
-    what_cannot_be_listed_holds_up_nothing,
+    resyncs_periodically,
+    a_lagging_controller_resyncs,
+    an_unsynced_informer_does_not_block_after_the_timeout,
 );
 
-/// For each Secret so many ConfigMaps as its text says.
+/// Keeps a number of ConfigMaps per Secret, given by the length of its text.
 struct Children {
     client: Client,
     parents: Store<Secret>,
@@ -54,62 +54,62 @@ impl Reconciler for Children {
     }
 }
 
-async fn makes_no_child_twice(stage: Stage) {
+async fn creates_no_duplicate_children(fixture: Fixture) {
     // Secrets in the fake carry plain text; a Secret's data is base64 of any length.
-    let parents = Informer::<Secret>::builder(&stage.client).start(&stage.tasks);
-    let children = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
+    let parents = Informer::<Secret>::builder(&fixture.client).start(&fixture.tasks);
+    let children = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
     let reconciler =
-        Arc::new(Children { client: stage.client.clone(), parents: parents.store(), children: children.store() });
+        Arc::new(Children { client: fixture.client.clone(), parents: parents.store(), children: children.store() });
     let controller = Controller::new("children").watch(&parents, |s| vec![s.key()]).watch(&children, |c| {
         let key = c.key();
         vec![ObjectKey::new(key.namespace, key.name.split('-').next().unwrap_or_default())]
     });
-    stage.tasks.spawn("controller", controller.run(4, reconciler.clone()));
-    let made = || stage.fake.list("configmaps", "").0.len();
+    fixture.tasks.spawn("controller", controller.run(4, reconciler.clone()));
+    let created = || fixture.fake.list("configmaps", "").0.len();
     let sizes = ["AAAA", "AAAAAAAA", "AAAA", "AAAAAAAAAAAA"];
     for (step, size) in sizes.into_iter().enumerate() {
-        // Slow eyes must not make it write again.
-        stage.fake.hold("configmaps");
+        // A lagging informer must not cause duplicate writes.
+        fixture.fake.hold("configmaps");
         let settled = 3 * (step + size.len() - 1);
         for _ in 0..2 {
             for parent in ["p", "q", "r"] {
-                stage.fake.put("secrets", "default", parent, size);
+                fixture.fake.put("secrets", "default", parent, size);
             }
-            poll::holds("the children, which it does not see yet", || made() == settled).await.unwrap();
+            poll::holds("the children, which it does not see yet", || created() == settled).await.unwrap();
         }
-        // Its events come after those of the others: when its children are made, theirs were taken up.
-        stage.fake.put("secrets", "default", &format!("z{step}"), "AAAA");
-        poll::holds("the last one's children", || made() == settled + 3).await.unwrap();
-        stage.fake.release();
+        // Its events are queued last, so once its children exist the others have been handled.
+        fixture.fake.put("secrets", "default", &format!("z{step}"), "AAAA");
+        poll::holds("the last one's children", || created() == settled + 3).await.unwrap();
+        fixture.fake.release();
         parents.refresh().await;
         children.refresh().await;
     }
-    // In each step the parents, twice, with their 3, 7, 3 and 11 children, and one more with 3: nothing was made to be
-    // deleted again.
+    // Each step writes the parents twice, their 3, 7, 3 and 11 children, and one more parent with 3. No surplus child
+    // was created.
     let writes = 4 * 2 * 3 + 3 * (3 + 4 + 4 + 8) + 4 * (1 + 3);
-    assert_eq!(stage.fake.writes(), writes);
-    // What it was woken for by all that it has seen now comes before this.
-    stage.fake.put("secrets", "default", "end", "AAAA");
-    poll::holds("the very last children", || made() == 3 * 11 + 4 * 3 + 3).await.unwrap();
-    assert_eq!(stage.fake.writes(), writes + 1 + 3, "it goes on writing");
+    assert_eq!(fixture.fake.writes(), writes);
+    // All keys queued so far are reconciled before this one.
+    fixture.fake.put("secrets", "default", "end", "AAAA");
+    poll::holds("the very last children", || created() == 3 * 11 + 4 * 3 + 3).await.unwrap();
+    assert_eq!(fixture.fake.writes(), writes + 1 + 3, "it goes on writing");
 }
 
 struct Flaky {
-    rounds: Mutex<BTreeMap<String, usize>>,
-    how: How,
+    reconciles: Mutex<BTreeMap<String, usize>>,
+    behavior: Behavior,
 }
 
 #[derive(Clone, Copy)]
-enum How {
+enum Behavior {
     Fails,
     Panics,
     Requeues,
-    Rests,
+    Succeeds,
 }
 
 impl Flaky {
-    fn rounds(&self, name: &str) -> usize {
-        self.rounds.lock().unwrap().get(name).copied().unwrap_or_default()
+    fn reconciles(&self, name: &str) -> usize {
+        self.reconciles.lock().unwrap().get(name).copied().unwrap_or_default()
     }
 }
 
@@ -117,100 +117,100 @@ impl Flaky {
 impl Reconciler for Flaky {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let round = {
-            let mut rounds = self.rounds.lock().unwrap();
-            let round = rounds.entry(key.name.clone()).or_default();
+            let mut reconciles = self.reconciles.lock().unwrap();
+            let round = reconciles.entry(key.name.clone()).or_default();
             *round += 1;
             *round
         };
-        match self.how {
+        match self.behavior {
             // "b" takes one round more than "a".
             _ if round == 5 + usize::from(key.name == "b") => Ok(Action::Done),
-            How::Fails => Err(ReconcileError::other("not yet")),
-            How::Panics => panic!("not yet"),
-            How::Rests => Ok(Action::Done),
-            How::Requeues => Ok(Action::RequeueAfter(Duration::from_millis(10))),
+            Behavior::Fails => Err(ReconcileError::other("not yet")),
+            Behavior::Panics => panic!("not yet"),
+            Behavior::Succeeds => Ok(Action::Done),
+            Behavior::Requeues => Ok(Action::RequeueAfter(Duration::from_millis(10))),
         }
     }
 }
 
-async fn rounds(stage: Stage, how: How) {
-    stage.fake.put("configmaps", "default", "a", "1");
-    let maps = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
-    let flaky = Arc::new(Flaky { rounds: Mutex::default(), how });
+async fn reconciles(fixture: Fixture, behavior: Behavior) {
+    fixture.fake.put("configmaps", "default", "a", "1");
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
+    let flaky = Arc::new(Flaky { reconciles: Mutex::default(), behavior });
     let controller = Controller::new("flaky").watch(&maps, |m| vec![m.key()]);
-    stage.tasks.spawn("controller", controller.run(2, flaky.clone()));
-    poll::holds("five rounds", || flaky.rounds("a") == 5).await.unwrap();
-    // It begins when the other is done and waits once more: longer than the other's next wait would have been.
-    stage.fake.put("configmaps", "default", "b", "1");
-    poll::holds("six rounds", || flaky.rounds("b") == 6).await.unwrap();
-    assert_eq!(flaky.rounds("a"), 5);
+    fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
+    poll::holds("five rounds", || flaky.reconciles("a") == 5).await.unwrap();
+    // "b" starts after "a" is done and retries once more, which outlasts any further retry of "a".
+    fixture.fake.put("configmaps", "default", "b", "1");
+    poll::holds("six rounds", || flaky.reconciles("b") == 6).await.unwrap();
+    assert_eq!(flaky.reconciles("a"), 5);
 }
 
-async fn failures_come_back(stage: Stage) {
-    rounds(stage, How::Fails).await;
+async fn failures_are_retried(fixture: Fixture) {
+    reconciles(fixture, Behavior::Fails).await;
 }
 
-async fn a_panic_is_a_failure(stage: Stage) {
-    rounds(stage, How::Panics).await;
+async fn a_panic_is_a_failure(fixture: Fixture) {
+    reconciles(fixture, Behavior::Panics).await;
 }
 
-async fn requeues_after(stage: Stage) {
-    rounds(stage, How::Requeues).await;
+async fn requeues_after(fixture: Fixture) {
+    reconciles(fixture, Behavior::Requeues).await;
 }
 
-async fn looks_again(stage: Stage) {
-    stage.fake.put("configmaps", "default", "a", "1");
-    let maps = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
-    let flaky = Arc::new(Flaky { rounds: Mutex::default(), how: How::Rests });
+async fn resyncs_periodically(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "a", "1");
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
+    let flaky = Arc::new(Flaky { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
     let controller = Controller::new("flaky").watch(&maps, |m| vec![m.key()]).resync(Duration::from_millis(10));
-    stage.tasks.spawn("controller", controller.run(2, flaky.clone()));
-    poll::holds("rounds without a reason", || flaky.rounds("a") > 3).await.unwrap();
+    fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
+    poll::holds("periodic resyncs", || flaky.reconciles("a") > 3).await.unwrap();
 }
 
-async fn who_is_behind_misses_nothing(stage: Stage) {
-    stage.fake.put("secrets", "default", "parent", "AAAA");
-    let parents = Informer::<Secret>::builder(&stage.client).start(&stage.tasks);
-    let children = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
-    let flaky = Arc::new(Flaky { rounds: Mutex::default(), how: How::Rests });
+async fn a_lagging_controller_resyncs(fixture: Fixture) {
+    fixture.fake.put("secrets", "default", "parent", "AAAA");
+    let parents = Informer::<Secret>::builder(&fixture.client).start(&fixture.tasks);
+    let children = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
+    let flaky = Arc::new(Flaky { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
     let (open, gate) = std::sync::mpsc::channel::<()>();
     let gate = Mutex::new(gate);
     let controller = Controller::new("flaky").watch(&parents, |p| vec![p.key()]).watch(&children, move |child| {
         if child.key().name == "gate" {
-            // Until it is opened, which nothing shuts again.
+            // Blocks until the gate is opened, which is permanent.
             let _ = tokio::task::block_in_place(|| gate.lock().unwrap().recv());
         }
         let is_child = child.key().name == "child";
         is_child.then(|| ObjectKey::new("default", "parent")).into_iter().collect()
     });
-    stage.tasks.spawn("controller", controller.run(2, flaky.clone()));
-    poll::holds("the first round", || flaky.rounds("parent") == 1).await.unwrap();
-    // It comes and goes, and so much happens that no difference is left of it.
-    stage.fake.put("configmaps", "default", "gate", "0");
-    stage.fake.put("configmaps", "default", "child", "1");
-    stage.fake.remove("configmaps", "default", "child");
+    fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
+    poll::holds("the first round", || flaky.reconciles("parent") == 1).await.unwrap();
+    // The child is created and deleted, and coalescing leaves no event for it.
+    fixture.fake.put("configmaps", "default", "gate", "0");
+    fixture.fake.put("configmaps", "default", "child", "1");
+    fixture.fake.remove("configmaps", "default", "child");
     for _ in 0..5000 {
-        stage.fake.put("configmaps", "default", "gate", "1");
+        fixture.fake.put("configmaps", "default", "gate", "1");
     }
     children.refresh().await;
     drop(open);
-    poll::holds("a round for the child that was there", || flaky.rounds("parent") > 1).await.unwrap();
+    poll::holds("a round for the child that was there", || flaky.reconciles("parent") > 1).await.unwrap();
 }
 
-async fn what_cannot_be_listed_holds_up_nothing(stage: Stage) {
-    stage.fake.put("configmaps", "default", "a", "1");
-    stage.fake.put("secrets", "default", "late", "AAAA");
-    let maps = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
+async fn an_unsynced_informer_does_not_block_after_the_timeout(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "a", "1");
+    fixture.fake.put("secrets", "default", "late", "AAAA");
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
     maps.synced().await;
-    stage.fake.hold_lists(true);
-    let secrets = Informer::<Secret>::builder(&stage.client).start(&stage.tasks);
-    let flaky = Arc::new(Flaky { rounds: Mutex::default(), how: How::Rests });
+    fixture.fake.hold_lists(true);
+    let secrets = Informer::<Secret>::builder(&fixture.client).start(&fixture.tasks);
+    let flaky = Arc::new(Flaky { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
     let controller = Controller::new("flaky")
         .watch(&maps, |map| vec![map.key()])
         .watch(&secrets, |secret| vec![secret.key()])
         .patience(Duration::from_millis(50));
-    stage.tasks.spawn("controller", controller.run(2, flaky.clone()));
-    poll::holds("a round for what is known", || flaky.rounds("a") > 0).await.unwrap();
-    assert_eq!(flaky.rounds("late"), 0);
-    stage.fake.hold_lists(false);
-    poll::holds("a round for what came late", || flaky.rounds("late") > 0).await.unwrap();
+    fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
+    poll::holds("a reconcile from the synced informer", || flaky.reconciles("a") > 0).await.unwrap();
+    assert_eq!(flaky.reconciles("late"), 0);
+    fixture.fake.hold_lists(false);
+    poll::holds("a reconcile from the late informer", || flaky.reconciles("late") > 0).await.unwrap();
 }

@@ -1,22 +1,23 @@
-//! The API server says who calls a component, and what he may.
+//! Delegated authentication and authorization.
 
 use trireme_service::access::{Caller, Reviews, Wish};
 
-use crate::{Stage, over_both_doors};
+use crate::{Fixture, over_both_transports};
 
-over_both_doors!(whose_a_token_is, who_may_read_a_path);
+over_both_transports!(authenticates_a_token, authorizes_a_path);
 
-async fn whose_a_token_is(stage: Stage) {
-    let known = stage.client.caller("token-of-alice").await.unwrap().unwrap();
+async fn authenticates_a_token(fixture: Fixture) {
+    let known = fixture.client.caller("token-of-alice").await.unwrap().unwrap();
     assert_eq!((known.name.as_str(), known.groups.as_slice()), ("alice", ["ops".to_owned()].as_slice()));
-    assert_eq!(stage.client.caller("stolen").await, Err("invalid bearer token".to_owned()));
+    assert_eq!(fixture.client.caller("stolen").await, Err("invalid bearer token".to_owned()));
 }
 
-async fn who_may_read_a_path(stage: Stage) {
+async fn authorizes_a_path(fixture: Fixture) {
     let caller = |name: &str| Caller { name: name.to_owned(), ..Caller::default() };
     let get = |path: &str| Wish::Path { verb: "get".to_owned(), path: path.to_owned() };
-    for (name, path, may) in [("alice", "/metrics", true), ("alice", "/debug/spans", false), ("bob", "/metrics", false)]
+    for (name, path, allowed) in
+        [("alice", "/metrics", true), ("alice", "/debug/spans", false), ("bob", "/metrics", false)]
     {
-        assert_eq!(stage.client.allows(&caller(name), &get(path)).await.unwrap(), may, "{name} {path}");
+        assert_eq!(fixture.client.allows(&caller(name), &get(path)).await.unwrap(), allowed, "{name} {path}");
     }
 }

@@ -1,4 +1,4 @@
-//! A small API server in memory: enough of Kubernetes for what the client relies on, and ways to make trouble.
+//! A minimal in-memory API server, with fault injection.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -10,9 +10,9 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::shard::{Identity, Selector};
 use trireme_machinery::status::{Status, cause};
 
-/// What a request is about.
+/// A request from either transport.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Ask {
+pub(crate) struct ApiRequest {
     pub(crate) verb: String,
     pub(crate) resource: String,
     pub(crate) namespace: String,
@@ -26,7 +26,7 @@ pub(crate) struct Ask {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Happening {
+pub(crate) struct HistoryEvent {
     pub(crate) kind: &'static str,
     pub(crate) revision: i64,
     pub(crate) resource: String,
@@ -39,49 +39,49 @@ struct State {
     revision: i64,
     compacted: i64,
     objects: BTreeMap<(String, String, String), (Value, String)>,
-    history: Vec<Happening>,
+    history: Vec<HistoryEvent>,
     writes: usize,
-    unanswered: usize,
+    lost_responses: usize,
     failing: Option<&'static str>,
     authorization: String,
-    questions: usize,
+    progress_requests: usize,
     lists: usize,
-    looks: usize,
-    openings: usize,
+    gets: usize,
+    watch_opens: usize,
 }
 
 /// Handle of the server; clones are the same server.
 #[derive(Debug, Clone)]
-pub(crate) struct Fake {
+pub(crate) struct FakeServer {
     state: Arc<Mutex<State>>,
     pub(crate) changed: watch::Sender<i64>,
-    /// Every connection of a watch ends when this moves.
-    pub(crate) cut: watch::Sender<u64>,
+    /// Changing this disconnects all watches.
+    pub(crate) disconnect: watch::Sender<u64>,
     /// The resource whose watch events are held back.
     pub(crate) held: watch::Sender<Option<&'static str>>,
-    /// Answers to lists wait while this is so.
+    /// Blocks list responses while true.
     pub(crate) slow: watch::Sender<bool>,
-    /// Watches over REST are not opened while this is so.
+    /// Blocks the opening of REST watches while true.
     pub(crate) stuck: watch::Sender<bool>,
-    /// Every other look at an object over REST is answered so much later.
-    pub(crate) uneven: watch::Sender<Duration>,
+    /// The delay of every other REST GET.
+    pub(crate) get_delay: watch::Sender<Duration>,
 }
 
-impl Default for Fake {
+impl Default for FakeServer {
     fn default() -> Self {
         Self {
             state: Arc::default(),
             changed: watch::Sender::new(0),
-            cut: watch::Sender::new(0),
+            disconnect: watch::Sender::new(0),
             held: watch::Sender::new(None),
             slow: watch::Sender::new(false),
             stuck: watch::Sender::new(false),
-            uneven: watch::Sender::new(Duration::ZERO),
+            get_delay: watch::Sender::new(Duration::ZERO),
         }
     }
 }
 
-impl Fake {
+impl FakeServer {
     pub(crate) fn revision(&self) -> i64 {
         self.state.lock().unwrap().revision
     }
@@ -90,18 +90,18 @@ impl Fake {
         self.state.lock().unwrap().writes
     }
 
-    /// What the last request showed of itself.
+    /// The authorization header of the last request.
     pub(crate) fn authorization(&self) -> String {
         self.state.lock().unwrap().authorization.clone()
     }
 
-    /// How often somebody asked how far a watch has come.
-    pub(crate) fn questions(&self) -> usize {
-        self.state.lock().unwrap().questions
+    /// The number of watch progress requests.
+    pub(crate) fn progress_requests(&self) -> usize {
+        self.state.lock().unwrap().progress_requests
     }
 
-    pub(crate) fn asked(&self) {
-        self.state.lock().unwrap().questions += 1;
+    pub(crate) fn count_progress_request(&self) {
+        self.state.lock().unwrap().progress_requests += 1;
     }
 
     /// Holds the watch events of a resource back.
@@ -109,38 +109,38 @@ impl Fake {
         self.held.send_replace(Some(resource));
     }
 
-    /// Lets all events go.
+    /// Releases the held events.
     pub(crate) fn release(&self) {
         self.held.send_replace(None);
     }
 
-    /// Lists are made, and answered when this ends.
+    /// While `hold` is set, lists are computed but their responses are blocked.
     pub(crate) fn hold_lists(&self, hold: bool) {
         self.slow.send_replace(hold);
     }
 
-    /// Waits before the answer to a look at an object, if it is its turn.
-    pub(crate) async fn dawdle(&self) {
-        let looks = {
+    /// Delays every other GET.
+    pub(crate) async fn delay_get(&self) {
+        let gets = {
             let mut state = self.state.lock().unwrap();
-            state.looks += 1;
-            state.looks
+            state.gets += 1;
+            state.gets
         };
-        if looks.is_multiple_of(2) {
-            let late = *self.uneven.borrow();
+        if gets.is_multiple_of(2) {
+            let late = *self.get_delay.borrow();
             tokio::time::sleep(late).await;
         }
     }
 
-    /// Somebody wants to open a watch over REST, and waits as long as that is stuck.
+    /// Counts a REST watch request, and blocks it while `stuck` is set.
     pub(crate) async fn open(&self) {
-        self.state.lock().unwrap().openings += 1;
+        self.state.lock().unwrap().watch_opens += 1;
         let _ = self.stuck.subscribe().wait_for(|stuck| !stuck).await;
     }
 
-    /// How many watches were to be opened over REST.
-    pub(crate) fn openings(&self) -> usize {
-        self.state.lock().unwrap().openings
+    /// The number of REST watch requests.
+    pub(crate) fn watch_opens(&self) -> usize {
+        self.state.lock().unwrap().watch_opens
     }
 
     /// How many lists were made.
@@ -148,8 +148,8 @@ impl Fake {
         self.state.lock().unwrap().lists
     }
 
-    /// A list as it is answered: of these shards, and not before lists are let go.
-    pub(crate) async fn answer_list(
+    /// Lists these shards, and returns once lists are not held.
+    pub(crate) async fn serve_list(
         &self,
         resource: &str,
         namespace: &str,
@@ -163,29 +163,29 @@ impl Fake {
     }
 
     /// Ends all watches.
-    pub(crate) fn cut(&self) {
-        self.cut.send_modify(|n| *n += 1);
+    pub(crate) fn disconnect(&self) {
+        self.disconnect.send_modify(|n| *n += 1);
     }
 
-    /// Forgets what happened up to now.
+    /// Compacts the history up to the current revision.
     pub(crate) fn compact(&self) {
         let mut state = self.state.lock().unwrap();
         state.compacted = state.revision;
         state.history.clear();
     }
 
-    /// The next writes happen but are not answered.
-    pub(crate) fn lose_answers(&self, count: usize) {
-        self.state.lock().unwrap().unanswered = count;
+    /// The next writes succeed, but their responses are lost.
+    pub(crate) fn lose_responses(&self, count: usize) {
+        self.state.lock().unwrap().lost_responses = count;
     }
 
-    /// Writes of what has a name that begins so fail, again and again.
-    pub(crate) fn fail(&self, beginning: &'static str) {
-        self.state.lock().unwrap().failing = Some(beginning);
+    /// Fails all writes of objects whose name has this prefix.
+    pub(crate) fn fail(&self, prefix: &'static str) {
+        self.state.lock().unwrap().failing = Some(prefix);
     }
 
-    /// What happened after a revision.
-    pub(crate) fn since(&self, revision: i64, resource: &str) -> Result<(Vec<Happening>, i64), Status> {
+    /// The events after a revision.
+    pub(crate) fn since(&self, revision: i64, resource: &str) -> Result<(Vec<HistoryEvent>, i64), Status> {
         let state = self.state.lock().unwrap();
         if revision < state.compacted {
             return Err(Status::expired(format!("too old resource version: {revision} ({})", state.compacted)));
@@ -204,38 +204,38 @@ impl Fake {
 
     pub(crate) fn put(&self, resource: &str, namespace: &str, name: &str, data: &str) {
         let body = json!({"metadata": {"name": name, "namespace": namespace}, "data": {"text": data}});
-        let ask = |verb: &str| Ask {
+        let request = |verb: &str| ApiRequest {
             verb: verb.into(),
             resource: resource.into(),
             namespace: namespace.into(),
             name: name.into(),
             body: body.clone(),
-            ..Ask::default()
+            ..ApiRequest::default()
         };
-        if self.handle(ask("update")).is_err() {
-            self.handle(ask("create")).unwrap();
+        if self.handle(request("update")).is_err() {
+            self.handle(request("create")).unwrap();
         }
     }
 
     pub(crate) fn remove(&self, resource: &str, namespace: &str, name: &str) {
-        let ask = Ask {
+        let request = ApiRequest {
             verb: "delete".into(),
             resource: resource.into(),
             namespace: namespace.into(),
             name: name.into(),
-            ..Ask::default()
+            ..ApiRequest::default()
         };
-        let _ = self.handle(ask);
+        let _ = self.handle(request);
     }
 
-    /// One request, one answer with the revision it stands for.
-    pub(crate) fn handle(&self, ask: Ask) -> Result<(Value, i64), Status> {
+    /// Handles a request, and returns the response with its revision.
+    pub(crate) fn handle(&self, request: ApiRequest) -> Result<(Value, i64), Status> {
         let mut state = self.state.lock().unwrap();
-        let result = state.handle(ask);
+        let result = state.handle(request);
         let _ = self.changed.send_replace(state.revision);
-        if state.unanswered > 0 && result.is_ok() {
-            state.unanswered -= 1;
-            return Err(Status::service_unavailable("the answer got lost"));
+        if state.lost_responses > 0 && result.is_ok() {
+            state.lost_responses -= 1;
+            return Err(Status::service_unavailable("the response was lost"));
         }
         result
     }
@@ -260,67 +260,67 @@ fn group_resource(resource: &str) -> GroupResource {
 }
 
 impl State {
-    fn handle(&mut self, ask: Ask) -> Result<(Value, i64), Status> {
-        let name = if ask.name.is_empty() {
-            ask.body.pointer("/metadata/name").and_then(Value::as_str).unwrap_or("").to_owned()
+    fn handle(&mut self, request: ApiRequest) -> Result<(Value, i64), Status> {
+        let name = if request.name.is_empty() {
+            request.body.pointer("/metadata/name").and_then(Value::as_str).unwrap_or("").to_owned()
         } else {
-            ask.name.clone()
+            request.name.clone()
         };
-        let key = (ask.resource.clone(), ask.namespace.clone(), name.clone());
-        let group = group_resource(&ask.resource);
-        self.authorization.clone_from(&ask.authorization);
-        if let Some(review) = reviewed(&ask) {
+        let key = (request.resource.clone(), request.namespace.clone(), name.clone());
+        let group = group_resource(&request.resource);
+        self.authorization.clone_from(&request.authorization);
+        if let Some(review) = review_response(&request) {
             return Ok((review, 0));
         }
-        if ask.subresource == "token" {
+        if request.subresource == "token" {
             self.objects.get(&key).ok_or_else(|| Status::not_found(&group, &name))?;
             return Ok((json!({"kind": "TokenRequest", "status": {"token": format!("token-of-{name}")}}), 0));
         }
-        if ask.verb == "get" {
+        if request.verb == "get" {
             let found = self.objects.get(&key).ok_or_else(|| Status::not_found(&group, &name))?;
             return Ok((found.0.clone(), self.revision));
         }
-        if let Some((claim, epoch)) = &ask.fence {
+        if let Some((claim, epoch)) = &request.fence {
             let lease = self.objects.get(&("leases".into(), "kube-system".into(), claim.clone()));
             if lease.map_or(0, |l| revision_of(&l.0)) != *epoch {
                 let status = Status::conflict(&group, &name, "the claim moved");
                 return Err(status.with_cause(cause::CLAIM_LOST, "the claim moved", ""));
             }
         }
-        if self.failing.is_some_and(|beginning| name.starts_with(beginning)) {
+        if self.failing.is_some_and(|prefix| name.starts_with(prefix)) {
             return Err(Status::internal("it fails"));
         }
         let old = self.objects.get(&key).map(|found| found.0.clone());
-        let (kind, mut object) = match ask.verb.as_str() {
+        let (kind, mut object) = match request.verb.as_str() {
             "create" if old.is_some() => return Err(Status::already_exists(&group, &name)),
             "create" => {
-                let mut object = ask.body.clone();
+                let mut object = request.body.clone();
                 object["metadata"]["uid"] = json!(format!("uid-{}", self.revision + 1));
-                object["metadata"]["namespace"] = json!(ask.namespace);
+                object["metadata"]["namespace"] = json!(request.namespace);
                 ("ADDED", object)
             }
             "update" => {
                 let old = old.ok_or_else(|| Status::not_found(&group, &name))?;
-                let wanted = ask.body.pointer("/metadata/resourceVersion").and_then(Value::as_str);
+                let wanted = request.body.pointer("/metadata/resourceVersion").and_then(Value::as_str);
                 if wanted.is_some_and(|w| Some(w) != old.pointer("/metadata/resourceVersion").and_then(Value::as_str)) {
                     return Err(Status::conflict(&group, &name, "the object has been modified"));
                 }
-                let mut object = ask.body.clone();
+                let mut object = request.body.clone();
                 object["metadata"]["uid"] = old["metadata"]["uid"].clone();
                 ("MODIFIED", object)
             }
             "patch" => {
                 let mut object = old.ok_or_else(|| Status::not_found(&group, &name))?;
-                merge(&mut object, &ask.body);
+                merge(&mut object, &request.body);
                 ("MODIFIED", object)
             }
             "delete" => {
                 let old = old.ok_or_else(|| Status::not_found(&group, &name))?;
-                let uid = ask.options.pointer("/preconditions/uid");
+                let uid = request.options.pointer("/preconditions/uid");
                 if uid.is_some_and(|u| *u != old["metadata"]["uid"]) {
                     return Err(Status::conflict(&group, &name, "the UID in the precondition is another"));
                 }
-                let version = ask.options.pointer("/preconditions/resourceVersion");
+                let version = request.options.pointer("/preconditions/resourceVersion");
                 if version.is_some_and(|v| *v != old["metadata"]["resourceVersion"]) {
                     return Err(Status::conflict(&group, &name, "the resourceVersion in the precondition is another"));
                 }
@@ -334,36 +334,36 @@ impl State {
         if kind == "DELETED" {
             self.objects.remove(&key);
         } else {
-            self.objects.insert(key, (object.clone(), ask.cause.clone()));
+            self.objects.insert(key, (object.clone(), request.cause.clone()));
         }
-        self.history.push(Happening {
+        self.history.push(HistoryEvent {
             kind,
             revision: self.revision,
-            resource: ask.resource,
+            resource: request.resource,
             object: object.clone(),
-            cause: ask.cause,
+            cause: request.cause,
         });
         Ok((object, self.revision))
     }
 }
 
-/// The answer to a review: tokens are named after their owners, and alice may read metrics.
-fn reviewed(ask: &Ask) -> Option<Value> {
-    let spec = &ask.body["spec"];
-    let status = match ask.resource.as_str() {
+/// The response to a review: tokens are named after their owners, and alice may read metrics.
+fn review_response(request: &ApiRequest) -> Option<Value> {
+    let spec = &request.body["spec"];
+    let status = match request.resource.as_str() {
         "tokenreviews" => match spec["token"].as_str()?.strip_prefix("token-of-") {
             Some(name) => json!({"authenticated": true, "user": {"username": name, "groups": ["ops"]}}),
             None => json!({"user": {}, "error": "invalid bearer token"}),
         },
         "subjectaccessreviews" => {
-            let may = spec["nonResourceAttributes"] == json!({"path": "/metrics", "verb": "get"});
-            json!({"allowed": may && spec["user"] == "alice"})
+            let allowed = spec["nonResourceAttributes"] == json!({"path": "/metrics", "verb": "get"});
+            json!({"allowed": allowed && spec["user"] == "alice"})
         }
         _ => return None,
     };
-    let mut answer = ask.body.clone();
-    answer["status"] = status;
-    Some(answer)
+    let mut response = request.body.clone();
+    response["status"] = status;
+    Some(response)
 }
 
 pub(crate) fn revision_of(object: &Value) -> i64 {

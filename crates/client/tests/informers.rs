@@ -1,4 +1,4 @@
-//! What an informer sees when the server and the way to it misbehave.
+//! Informers, including server and connection failures.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -9,36 +9,36 @@ use tokio::time::timeout;
 use trireme_client::{Change, Informer, Object, ObjectKey, Subscription};
 use trireme_testkit::poll::{self, TIMEOUT};
 
-use crate::{Door, Stage, over_both_doors};
+use crate::{Fixture, Transport, over_both_transports};
 
-over_both_doors!(
+over_both_transports!(
     lists_then_watches,
-    sees_each_version_once_over_cut_connections,
+    sees_each_version_once_across_disconnects,
     lists_again_after_a_gap,
     a_restart_yields_the_differences,
     a_panic_in_an_index_loses_no_event,
     subscriptions_close_at_shutdown,
     late_subscribers_get_everything,
-    answers_when_it_has_seen_a_revision,
+    waits_for_a_revision,
     refreshes_up_to_now,
-    indexes_are_kept,
+    indexes_are_maintained,
 );
 
 fn text(object: &ConfigMap) -> &str {
     object.data.as_ref().map_or("", |d| d["text"].as_str())
 }
 
-fn informer(stage: &Stage) -> Informer<ConfigMap> {
-    Informer::builder(&stage.client).index("text", |o: &ConfigMap| vec![text(o).to_owned()]).start(&stage.tasks)
+fn informer(fixture: &Fixture) -> Informer<ConfigMap> {
+    Informer::builder(&fixture.client).index("text", |o: &ConfigMap| vec![text(o).to_owned()]).start(&fixture.tasks)
 }
 
-async fn lists_then_watches(stage: Stage) {
-    stage.fake.put("configmaps", "default", "a", "1");
-    let informer = informer(&stage);
+async fn lists_then_watches(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "a", "1");
+    let informer = informer(&fixture);
     informer.synced().await;
     assert_eq!(informer.store().len(), 1);
-    stage.fake.put("configmaps", "default", "b", "2");
-    stage.fake.remove("configmaps", "default", "a");
+    fixture.fake.put("configmaps", "default", "b", "2");
+    fixture.fake.remove("configmaps", "default", "a");
     poll::holds("b alone", || {
         let store = informer.store();
         store.len() == 1 && store.find("default", "b").is_some()
@@ -71,25 +71,25 @@ fn replay(events: &mut Subscription<ConfigMap>, seen: &mut BTreeMap<ObjectKey, i
     count
 }
 
-async fn sees_each_version_once_over_cut_connections(stage: Stage) {
-    let informer = informer(&stage);
+async fn sees_each_version_once_across_disconnects(fixture: Fixture) {
+    let informer = informer(&fixture);
     let mut events = informer.subscribe();
     let mut seen = BTreeMap::new();
     let mut count = 0;
     for round in 0..200u32 {
-        stage.fake.put("configmaps", "default", &format!("m{}", round % 7), &round.to_string());
+        fixture.fake.put("configmaps", "default", &format!("m{}", round % 7), &round.to_string());
         if round % 11 == 0 {
-            stage.fake.remove("configmaps", "default", &format!("m{}", round % 5));
+            fixture.fake.remove("configmaps", "default", &format!("m{}", round % 5));
         }
         if round % 20 == 19 {
-            // The stream must stand for the cut to mean something.
-            informer.reached(stage.fake.revision() - 1).await;
-            stage.fake.cut();
+            // The stream must be open for the disconnect to have an effect.
+            informer.reached(fixture.fake.revision() - 1).await;
+            fixture.fake.disconnect();
         }
     }
-    informer.reached(stage.fake.revision()).await;
+    informer.reached(fixture.fake.revision()).await;
     count += replay(&mut events, &mut seen);
-    let (listed, _) = stage.fake.list("configmaps", "");
+    let (listed, _) = fixture.fake.list("configmaps", "");
     assert_eq!(seen.len(), listed.len());
     for (object, _) in listed {
         let key = ObjectKey::new("default", object["metadata"]["name"].as_str().unwrap());
@@ -98,55 +98,55 @@ async fn sees_each_version_once_over_cut_connections(stage: Stage) {
     assert!(count > 0);
 }
 
-async fn lists_again_after_a_gap(stage: Stage) {
+async fn lists_again_after_a_gap(fixture: Fixture) {
     for name in ["a", "b", "c"] {
-        stage.fake.put("configmaps", "default", name, "1");
+        fixture.fake.put("configmaps", "default", name, "1");
     }
-    let informer = informer(&stage);
+    let informer = informer(&fixture);
     let mut events = informer.subscribe();
     informer.synced().await;
     let mut seen = BTreeMap::new();
-    stage.fake.hold("configmaps");
-    stage.fake.remove("configmaps", "default", "a");
-    stage.fake.put("configmaps", "default", "b", "2");
-    stage.fake.put("configmaps", "default", "d", "1");
-    stage.fake.compact();
-    stage.fake.release();
-    stage.fake.cut();
+    fixture.fake.hold("configmaps");
+    fixture.fake.remove("configmaps", "default", "a");
+    fixture.fake.put("configmaps", "default", "b", "2");
+    fixture.fake.put("configmaps", "default", "d", "1");
+    fixture.fake.compact();
+    fixture.fake.release();
+    fixture.fake.disconnect();
     poll::holds("the difference", || {
         let store = informer.store();
         store.find("default", "a").is_none() && store.find("default", "d").is_some()
     })
     .await
     .unwrap();
-    informer.reached(stage.fake.revision()).await;
+    informer.reached(fixture.fake.revision()).await;
     replay(&mut events, &mut seen);
     assert_eq!(seen.keys().map(|k| k.name.as_str()).collect::<Vec<_>>(), ["b", "c", "d"]);
 }
 
-async fn a_restart_yields_the_differences(stage: Stage) {
+async fn a_restart_yields_the_differences(fixture: Fixture) {
     for name in ["deleted", "changed", "unchanged"] {
-        stage.fake.put("configmaps", "default", name, "1");
+        fixture.fake.put("configmaps", "default", name, "1");
     }
-    let informer = informer(&stage);
+    let informer = informer(&fixture);
     let mut events = informer.subscribe();
     informer.synced().await;
     let mut seen = BTreeMap::new();
     assert_eq!(replay(&mut events, &mut seen), 3);
 
-    stage.fake.hold("configmaps");
-    stage.fake.hold_lists(true);
-    stage.fake.remove("configmaps", "default", "deleted");
-    stage.fake.put("configmaps", "default", "changed", "2");
-    stage.fake.put("configmaps", "default", "added", "2");
-    let mut waiting = pin!(informer.reached(stage.fake.revision()));
+    fixture.fake.hold("configmaps");
+    fixture.fake.hold_lists(true);
+    fixture.fake.remove("configmaps", "default", "deleted");
+    fixture.fake.put("configmaps", "default", "changed", "2");
+    fixture.fake.put("configmaps", "default", "added", "2");
+    let mut waiting = pin!(informer.reached(fixture.fake.revision()));
     let reached_early = futures::poll!(&mut waiting).is_ready();
     timeout(TIMEOUT, informer.inject_panic()).await.unwrap();
     assert!(informer.has_synced());
     assert!(informer.store().find("default", "unchanged").is_some(), "readers keep the last snapshot");
 
-    stage.fake.hold_lists(false);
-    stage.fake.release();
+    fixture.fake.hold_lists(false);
+    fixture.fake.release();
     // A watch that was just being opened may have escaped the hold.
     if !reached_early {
         timeout(TIMEOUT, waiting).await.unwrap();
@@ -156,92 +156,92 @@ async fn a_restart_yields_the_differences(stage: Stage) {
     assert_eq!(informer.store().by_index("text", "2").len(), 2);
 }
 
-async fn a_panic_in_an_index_loses_no_event(stage: Stage) {
+async fn a_panic_in_an_index_loses_no_event(fixture: Fixture) {
     let first_call = AtomicBool::new(true);
     let panics_once = move |map: &ConfigMap| {
         assert!(!first_call.swap(false, Ordering::SeqCst), "injected panic");
         vec![text(map).to_owned()]
     };
-    let informer = Informer::builder(&stage.client).index("text", panics_once).start(&stage.tasks);
+    let informer = Informer::builder(&fixture.client).index("text", panics_once).start(&fixture.tasks);
     let mut events = informer.subscribe();
     informer.synced().await;
-    stage.fake.put("configmaps", "default", "a", "1");
+    fixture.fake.put("configmaps", "default", "a", "1");
     let event = timeout(TIMEOUT, events.recv()).await.unwrap().unwrap();
     assert!(matches!(event.change, Change::Added(_)) && !event.initial);
     assert_eq!(informer.store().by_index("text", "1").len(), 1);
 }
 
-async fn subscriptions_close_at_shutdown(stage: Stage) {
-    let informer = informer(&stage);
+async fn subscriptions_close_at_shutdown(fixture: Fixture) {
+    let informer = informer(&fixture);
     let mut events = informer.subscribe();
     informer.synced().await;
-    stage.tasks.shutdown().await;
+    fixture.tasks.shutdown().await;
     assert!(timeout(TIMEOUT, events.recv()).await.unwrap().is_none());
     assert!(timeout(TIMEOUT, informer.subscribe().recv()).await.unwrap().is_none());
 }
 
-async fn late_subscribers_get_everything(stage: Stage) {
-    stage.fake.put("configmaps", "default", "a", "1");
-    let informer = informer(&stage);
+async fn late_subscribers_get_everything(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "a", "1");
+    let informer = informer(&fixture);
     informer.synced().await;
     let mut events = informer.subscribe();
     let first = events.recv().await.unwrap();
     assert!(first.initial && matches!(first.change, Change::Added(_)));
-    stage.fake.put("configmaps", "default", "a", "2");
+    fixture.fake.put("configmaps", "default", "a", "2");
     assert!(matches!(events.recv().await.unwrap().change, Change::Updated { .. }));
 }
 
-async fn answers_when_it_has_seen_a_revision(stage: Stage) {
-    let informer = informer(&stage);
+async fn waits_for_a_revision(fixture: Fixture) {
+    let informer = informer(&fixture);
     informer.synced().await;
-    // A revision of another resource: only asking (or listing) tells that it was passed.
-    stage.fake.put("secrets", "default", "s", "1");
-    timeout(TIMEOUT, informer.reached(stage.fake.revision())).await.unwrap();
-    // And one that does not exist yet is waited for, though the server says how far it is.
-    let ahead = stage.fake.revision() + 1;
+    // A revision of another resource: only a progress request or a list shows that it has passed.
+    fixture.fake.put("secrets", "default", "s", "1");
+    timeout(TIMEOUT, informer.reached(fixture.fake.revision())).await.unwrap();
+    // Progress reports do not release a waiter for a future revision.
+    let ahead = fixture.fake.revision() + 1;
     let mut waiting = pin!(informer.reached(ahead));
     for _ in 0..3 {
         assert!(futures::poll!(&mut waiting).is_pending());
         informer.refresh().await;
     }
     assert!(futures::poll!(&mut waiting).is_pending());
-    stage.fake.put("configmaps", "default", "a", "1");
+    fixture.fake.put("configmaps", "default", "a", "1");
     timeout(TIMEOUT, waiting).await.unwrap();
 }
 
-async fn refreshes_up_to_now(stage: Stage) {
-    let informer = informer(&stage);
+async fn refreshes_up_to_now(fixture: Fixture) {
+    let informer = informer(&fixture);
     informer.synced().await;
     for round in 0..20 {
-        stage.fake.put("configmaps", "default", "a", &round.to_string());
+        fixture.fake.put("configmaps", "default", "a", &round.to_string());
         let revision = informer.refresh().await;
-        assert!(revision >= stage.fake.revision());
+        assert!(revision >= fixture.fake.revision());
         assert_eq!(text(&informer.store().find("default", "a").unwrap()), round.to_string());
     }
-    if stage.door == Door::Grpc {
-        stage.fake.hold("configmaps");
-        stage.fake.put("configmaps", "default", "a", "late");
-        let questions = stage.fake.questions();
+    if fixture.transport == Transport::Grpc {
+        fixture.fake.hold("configmaps");
+        fixture.fake.put("configmaps", "default", "a", "late");
+        let progress_requests = fixture.fake.progress_requests();
         let mut waiting = pin!(informer.refresh());
         assert!(futures::poll!(&mut waiting).is_pending());
-        poll::holds("the question", || stage.fake.questions() > questions).await.unwrap();
-        assert!(futures::poll!(&mut waiting).is_pending(), "what is held back was not seen");
-        // The stream that was asked breaks: the question is asked again.
-        stage.fake.cut();
-        stage.fake.release();
+        poll::holds("the progress request", || fixture.fake.progress_requests() > progress_requests).await.unwrap();
+        assert!(futures::poll!(&mut waiting).is_pending(), "the held event has not been seen");
+        // The stream breaks, so the progress request is repeated.
+        fixture.fake.disconnect();
+        fixture.fake.release();
         timeout(TIMEOUT, waiting).await.unwrap();
         assert_eq!(text(&informer.store().find("default", "a").unwrap()), "late");
     }
 }
 
-async fn indexes_are_kept(stage: Stage) {
-    stage.fake.put("configmaps", "default", "a", "red");
-    stage.fake.put("configmaps", "default", "b", "red");
-    let informer = informer(&stage);
+async fn indexes_are_maintained(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "a", "red");
+    fixture.fake.put("configmaps", "default", "b", "red");
+    let informer = informer(&fixture);
     informer.synced().await;
     assert_eq!(informer.store().by_index("text", "red").len(), 2);
-    stage.fake.put("configmaps", "default", "b", "blue");
-    informer.reached(stage.fake.revision()).await;
+    fixture.fake.put("configmaps", "default", "b", "blue");
+    informer.reached(fixture.fake.revision()).await;
     assert_eq!(informer.store().by_index("text", "red").len(), 1);
     assert_eq!(informer.store().by_index("text", "blue")[0].metadata.name.as_deref(), Some("b"));
 }

@@ -1,4 +1,4 @@
-//! The client against a small API server in memory, over both doors.
+//! Tests the client against an in-memory API server, over REST and gRPC.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests may fail like tests")]
 #![allow(clippy::result_large_err, reason = "the error is the Status of the API")]
@@ -8,9 +8,9 @@ mod controllers;
 mod delegation;
 mod events;
 mod fake;
-mod grpc_door;
+mod grpc_server;
 mod informers;
-mod rest_door;
+mod rest_server;
 mod restarts;
 mod shards;
 mod synced;
@@ -21,43 +21,43 @@ mod workqueue_metrics;
 
 use std::sync::OnceLock;
 
-use fake::Fake;
+use fake::FakeServer;
 use trireme_client::{Client, Config, Tasks};
 use trireme_telemetry::{Guard, Settings};
 
-/// A way to the server.
+/// How the client connects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Door {
+enum Transport {
     Rest,
     Grpc,
 }
 
-/// A server, a client of it over one door and the tasks of a test.
-struct Stage {
-    door: Door,
-    fake: Fake,
+/// A fake server, a client and the test's tasks.
+struct Fixture {
+    transport: Transport,
+    fake: FakeServer,
     client: Client,
     tasks: Tasks,
 }
 
-impl Stage {
-    async fn new(door: Door) -> Self {
-        let fake = Fake::default();
-        let client = connect(door, &fake).await;
-        Self { door, fake, client, tasks: Tasks::default() }
+impl Fixture {
+    async fn new(transport: Transport) -> Self {
+        let fake = FakeServer::default();
+        let client = connect(transport, &fake).await;
+        Self { transport, fake, client, tasks: Tasks::default() }
     }
 }
 
-async fn connect(door: Door, fake: &Fake) -> Client {
-    let rest = rest_door::serve(fake.clone()).await;
+async fn connect(transport: Transport, fake: &FakeServer) -> Client {
+    let rest = rest_server::serve(fake.clone()).await;
     let kubeconfig = format!(
         "current-context: c\ncontexts: [{{name: c, context: {{cluster: c}}}}]\nclusters: [{{name: c, cluster: {{server: 'http://{rest}'}}}}]\n"
     );
     let file = std::env::temp_dir().join(format!("trireme-client-{}-{rest}.yaml", std::process::id()));
     std::fs::write(&file, kubeconfig).unwrap();
-    let endpoint = match door {
-        Door::Rest => None,
-        Door::Grpc => Some(format!("http://{}", grpc_door::serve(fake.clone()).await)),
+    let endpoint = match transport {
+        Transport::Rest => None,
+        Transport::Grpc => Some(format!("http://{}", grpc_server::serve(fake.clone()).await)),
     };
     let config = Config::from_kubeconfig(&file, endpoint).unwrap();
     std::fs::remove_file(&file).unwrap();
@@ -70,17 +70,17 @@ fn init_telemetry() {
     TELEMETRY.get_or_init(|| trireme_telemetry::init(Settings::new("test")).ok());
 }
 
-/// Makes a test of each function for each door.
-macro_rules! over_both_doors {
+/// Generates a test per function and transport.
+macro_rules! over_both_transports {
     ($($name:ident),* $(,)?) => {
         mod rest {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() { super::$name(crate::Stage::new(crate::Door::Rest).await).await; })*
+            async fn $name() { super::$name(crate::Fixture::new(crate::Transport::Rest).await).await; })*
         }
         mod grpc {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() { super::$name(crate::Stage::new(crate::Door::Grpc).await).await; })*
+            async fn $name() { super::$name(crate::Fixture::new(crate::Transport::Grpc).await).await; })*
         }
     };
 }
-pub(crate) use over_both_doors;
+pub(crate) use over_both_transports;

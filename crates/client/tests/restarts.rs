@@ -13,9 +13,9 @@ use trireme_client::{
 };
 use trireme_testkit::poll::{self, TIMEOUT};
 
-use crate::{Stage, over_both_doors};
+use crate::{Fixture, over_both_transports};
 
-over_both_doors!(
+over_both_transports!(
     queued_keys_survive_a_restart,
     a_key_in_flight_stays_busy_through_a_restart,
     a_restarted_lease_resumes_in_a_new_epoch,
@@ -53,19 +53,19 @@ impl Reconciler for Gated {
 }
 
 /// Runs a controller of the stage's ConfigMaps.
-pub(crate) fn start(stage: &Stage, controller: Controller, workers: usize) -> (ControllerHandle, Arc<Gated>) {
-    let maps = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
+pub(crate) fn start(fixture: &Fixture, controller: Controller, workers: usize) -> (ControllerHandle, Arc<Gated>) {
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
     let reconciler = Arc::new(Gated::default());
     let (handle, running) = controller.watch(&maps, |map| vec![map.key()]).start(workers, reconciler.clone());
-    stage.tasks.spawn("controller", running);
+    fixture.tasks.spawn("controller", running);
     (handle, reconciler)
 }
 
-async fn queued_keys_survive_a_restart(stage: Stage) {
-    stage.fake.put("configmaps", "default", "slow", "1");
+async fn queued_keys_survive_a_restart(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "slow", "1");
     let controller = Controller::new("restarted");
     let external = controller.queue();
-    let (handle, reconciler) = start(&stage, controller, 1);
+    let (handle, reconciler) = start(&fixture, controller, 1);
     poll::holds("the only worker is busy", || reconciler.started("slow") == 1).await.unwrap();
     // No resync would find these keys, since they have no object.
     let names = ["first", "second", "third"];
@@ -82,25 +82,25 @@ async fn queued_keys_survive_a_restart(stage: Stage) {
     poll::holds("every key is reconciled", || names.iter().all(|name| reconciler.started(name) > 0)).await.unwrap();
 }
 
-async fn a_key_in_flight_stays_busy_through_a_restart(stage: Stage) {
-    stage.fake.put("configmaps", "default", "slow", "1");
-    let (handle, reconciler) = start(&stage, Controller::new("restarted"), 4);
+async fn a_key_in_flight_stays_busy_through_a_restart(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "slow", "1");
+    let (handle, reconciler) = start(&fixture, Controller::new("restarted"), 4);
     poll::holds("the key is in flight", || reconciler.started("slow") == 1).await.unwrap();
 
     timeout(TIMEOUT, handle.inject_panic()).await.unwrap();
-    stage.fake.put("configmaps", "default", "slow", "2");
-    stage.fake.put("configmaps", "default", "later", "1");
+    fixture.fake.put("configmaps", "default", "slow", "2");
+    fixture.fake.put("configmaps", "default", "later", "1");
     poll::holds("a later change is reconciled", || reconciler.started("later") > 0).await.unwrap();
     assert_eq!(reconciler.started("slow"), 1);
     reconciler.open();
     poll::holds("the key is reconciled again", || reconciler.started("slow") == 2).await.unwrap();
 }
 
-async fn a_restarted_lease_resumes_in_a_new_epoch(stage: Stage) {
-    stage.fake.put("configmaps", "default", "slow", "1");
+async fn a_restarted_lease_resumes_in_a_new_epoch(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "slow", "1");
     let settings = Settings::sharded("trireme-test", 4, "host").duration(Duration::from_secs(10));
-    let lease = ShardLease::start(&stage.client, settings, &stage.tasks);
-    let (_, reconciler) = start(&stage, Controller::new("restarted").claim(&lease), 1);
+    let lease = ShardLease::start(&fixture.client, settings, &fixture.tasks);
+    let (_, reconciler) = start(&fixture, Controller::new("restarted").claim(&lease), 1);
     poll::holds("the key is in flight", || reconciler.started("slow") > 0).await.unwrap();
     let (before, started) = (lease.entered("default").await, reconciler.started("slow"));
 

@@ -1,4 +1,4 @@
-//! Informers and controllers within the shards of a claim, which come and go.
+//! Informers and controllers whose shards are acquired and lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -17,25 +17,25 @@ use trireme_client::{
 };
 use trireme_testkit::poll::{self, TIMEOUT};
 
-use crate::{Door, Stage, over_both_doors};
+use crate::{Fixture, Transport, over_both_transports};
 
-over_both_doors!(
-    has_the_objects_of_its_shards_alone,
-    what_is_lost_goes_while_a_watch_is_opened,
-    a_shard_is_listed_while_the_others_go_on,
-    a_shard_comes_while_the_watch_is_behind_or_gone,
+over_both_transports!(
+    caches_only_held_shards,
+    a_lost_shard_is_dropped_while_a_watch_opens,
+    listing_a_new_shard_does_not_block_the_others,
+    acquires_a_shard_while_the_watch_lags_or_expires,
     sees_each_version_once_while_shards_move,
-    works_where_it_holds_and_when_it_sees,
-    what_runs_ends_with_its_shard_and_others_go_on,
-    work_that_is_given_away_still_sees_its_objects,
+    reconciles_only_held_and_synced_shards,
+    losing_a_shard_aborts_only_its_reconciles,
+    objects_stay_cached_during_a_handover,
 );
 
 const SHARDS: u32 = 4;
 
-/// The claim of a test: it holds what it is told.
+/// A lease whose holdings the test sets.
 struct Held {
     state: watch::Sender<Arc<Holdings>>,
-    claim: ShardLease,
+    lease: ShardLease,
     now: BTreeMap<u32, i64>,
 }
 
@@ -43,7 +43,7 @@ impl Held {
     fn new(shards: &[(u32, i64)]) -> Self {
         let now: BTreeMap<u32, i64> = shards.iter().copied().collect();
         let (state, receiver) = watch::channel(Arc::new(Holdings::new(SHARDS, now.clone())));
-        Self { state, claim: ShardLease::holding(receiver), now }
+        Self { state, lease: ShardLease::holding(receiver), now }
     }
 
     fn set(&mut self, shard: u32, epoch: Option<i64>) {
@@ -56,7 +56,7 @@ impl Held {
 }
 
 /// The `n`th namespace of a shard.
-fn place(shard: u32, n: usize) -> String {
+fn namespace_in(shard: u32, n: usize) -> String {
     let all = Holdings::new(SHARDS, []);
     (0..).map(|n| format!("team-{n}")).filter(|name| all.shard_of(name) == shard).nth(n).unwrap()
 }
@@ -73,155 +73,159 @@ fn shard_of(object: &ConfigMap) -> u32 {
     Holdings::new(SHARDS, []).shard_of(&object.key().namespace)
 }
 
-async fn has_the_objects_of_its_shards_alone(stage: Stage) {
+async fn caches_only_held_shards(fixture: Fixture) {
     for shard in 0..SHARDS {
-        stage.fake.put("configmaps", &place(shard, 0), "a", "1");
+        fixture.fake.put("configmaps", &namespace_in(shard, 0), "a", "1");
     }
     let mut held = Held::new(&[]);
-    let informer = Informer::<ConfigMap>::builder(&stage.client).within(&held.claim).start(&stage.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
     let store = informer.store();
-    // Nobody has to wait for an informer that follows nothing.
+    // An informer without shards releases its waiters at once.
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
-    timeout(TIMEOUT, informer.reached(stage.fake.revision())).await.unwrap();
-    assert_eq!((stage.fake.lists(), store.len()), (0, 0), "nothing is asked for");
-    held.set(1, Some(stage.fake.revision()));
-    held.set(3, Some(stage.fake.revision()));
+    timeout(TIMEOUT, informer.reached(fixture.fake.revision())).await.unwrap();
+    assert_eq!((fixture.fake.lists(), store.len()), (0, 0), "no request is made");
+    held.set(1, Some(fixture.fake.revision()));
+    held.set(3, Some(fixture.fake.revision()));
     let expected =
-        |shards: &[u32]| shards.iter().map(|shard| format!("{}/a", place(*shard, 0))).collect::<BTreeSet<_>>();
+        |shards: &[u32]| shards.iter().map(|shard| format!("{}/a", namespace_in(*shard, 0))).collect::<BTreeSet<_>>();
     poll::holds("both shards", || names(&store) == expected(&[1, 3])).await.unwrap();
-    stage.fake.put("configmaps", &place(0, 0), "b", "1");
-    stage.fake.put("configmaps", &place(3, 0), "b", "1");
-    timeout(TIMEOUT, informer.reached(stage.fake.revision())).await.unwrap();
+    fixture.fake.put("configmaps", &namespace_in(0, 0), "b", "1");
+    fixture.fake.put("configmaps", &namespace_in(3, 0), "b", "1");
+    timeout(TIMEOUT, informer.reached(fixture.fake.revision())).await.unwrap();
     assert_eq!(store.len(), 3);
     held.set(3, None);
-    poll::holds("what is left", || names(&store) == expected(&[1])).await.unwrap();
+    poll::holds("only the remaining shard's objects", || names(&store) == expected(&[1])).await.unwrap();
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
     assert_eq!(names(&store), expected(&[1]));
     held.set(1, None);
     poll::holds("nothing", || store.is_empty()).await.unwrap();
 }
 
-async fn what_is_lost_goes_while_a_watch_is_opened(stage: Stage) {
-    if stage.door == Door::Grpc {
+async fn a_lost_shard_is_dropped_while_a_watch_opens(fixture: Fixture) {
+    if fixture.transport == Transport::Grpc {
         // All watches share a stream that is open.
         return;
     }
     for shard in 0..2 {
-        stage.fake.put("configmaps", &place(shard, 0), "a", "1");
+        fixture.fake.put("configmaps", &namespace_in(shard, 0), "a", "1");
     }
     let mut held = Held::new(&[(0, 1), (1, 1)]);
-    let informer = Informer::<ConfigMap>::builder(&stage.client).within(&held.claim).start(&stage.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
     let store = informer.store();
-    poll::holds("both shards, watched", || store.len() == 2 && stage.fake.openings() == 1).await.unwrap();
-    stage.fake.stuck.send_replace(true);
-    stage.fake.cut();
-    poll::holds("the next watch", || stage.fake.openings() == 2).await.unwrap();
+    poll::holds("both shards, watched", || store.len() == 2 && fixture.fake.watch_opens() == 1).await.unwrap();
+    fixture.fake.stuck.send_replace(true);
+    fixture.fake.disconnect();
+    poll::holds("the next watch", || fixture.fake.watch_opens() == 2).await.unwrap();
     held.set(1, None);
-    poll::holds("what is left", || store.len() == 1).await.unwrap();
-    stage.fake.stuck.send_replace(false);
-    stage.fake.put("configmaps", &place(0, 0), "b", "1");
+    poll::holds("only the remaining shard's objects", || store.len() == 1).await.unwrap();
+    fixture.fake.stuck.send_replace(false);
+    fixture.fake.put("configmaps", &namespace_in(0, 0), "b", "1");
     poll::holds("the watch goes on", || store.len() == 2).await.unwrap();
 }
 
-async fn a_shard_is_listed_while_the_others_go_on(stage: Stage) {
-    let (old, new) = (place(0, 0), place(1, 0));
+async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
+    let (old, new) = (namespace_in(0, 0), namespace_in(1, 0));
     for name in ["stays", "changes", "goes", "comes-and-goes"] {
-        stage.fake.put("configmaps", &new, name, "1");
+        fixture.fake.put("configmaps", &new, name, "1");
     }
     let mut held = Held::new(&[(0, 1)]);
-    let informer = Informer::<ConfigMap>::builder(&stage.client).within(&held.claim).start(&stage.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
     let (store, mut events) = (informer.store(), informer.subscribe());
     informer.synced().await;
-    let lists = stage.fake.lists();
-    stage.fake.hold_lists(true);
-    held.set(1, Some(stage.fake.revision()));
-    poll::holds("the list", || stage.fake.lists() > lists).await.unwrap();
-    // The list is made and on its way; meanwhile things happen.
-    stage.fake.put("configmaps", &new, "changes", "2");
-    stage.fake.remove("configmaps", &new, "goes");
-    stage.fake.put("configmaps", &new, "late", "1");
-    stage.fake.put("configmaps", &old, "a", "1");
+    let lists = fixture.fake.lists();
+    fixture.fake.hold_lists(true);
+    held.set(1, Some(fixture.fake.revision()));
+    poll::holds("the list", || fixture.fake.lists() > lists).await.unwrap();
+    // The list response is in flight while these writes happen.
+    fixture.fake.put("configmaps", &new, "changes", "2");
+    fixture.fake.remove("configmaps", &new, "goes");
+    fixture.fake.put("configmaps", &new, "late", "1");
+    fixture.fake.put("configmaps", &old, "a", "1");
     poll::holds("an event of the other shard", || store.find(&old, "a").is_some()).await.unwrap();
     assert_eq!(store.len(), 1);
-    stage.fake.hold_lists(false);
+    fixture.fake.hold_lists(false);
     poll::holds("all of it", || store.find(&new, "late").is_some()).await.unwrap();
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
     assert!(store.find(&new, "goes").is_none() && store.len() == 5);
     assert_eq!(text(&store.find(&new, "changes").unwrap()), "2");
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     while let Ok(event) = events.try_recv() {
         if event.change.object().key() == ObjectKey::new(&old, "a") {
-            told.push(matches!(event.change, Change::Added(_)));
+            received.push(matches!(event.change, Change::Added(_)));
         }
     }
-    assert_eq!(told, [true], "the other shard's event is told once, though the watch went back for the new shard");
+    assert_eq!(received, [true], "the other shard's event is delivered once, although the watch was rewound");
 }
 
-async fn a_shard_comes_while_the_watch_is_behind_or_gone(stage: Stage) {
-    let (old, new) = (place(0, 0), place(1, 0));
+async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
+    let (old, new) = (namespace_in(0, 0), namespace_in(1, 0));
     let mut held = Held::new(&[(0, 1)]);
-    let informer = Informer::<ConfigMap>::builder(&stage.client).within(&held.claim).start(&stage.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
     let (store, mut events) = (informer.store(), informer.subscribe());
     informer.synced().await;
-    // The watch hears nothing. In the new shard an object comes, changes and goes before it is listed.
-    stage.fake.hold("configmaps");
+    // The watch is blocked. An object in the new shard is created, changed and deleted before the list.
+    fixture.fake.hold("configmaps");
     for text in ["1", "2"] {
-        stage.fake.put("configmaps", &new, "ghost", text);
+        fixture.fake.put("configmaps", &new, "ghost", text);
     }
-    stage.fake.remove("configmaps", &new, "ghost");
-    stage.fake.put("configmaps", &new, "a", "1");
-    stage.fake.put("configmaps", &old, "a", "1");
-    held.set(1, Some(stage.fake.revision()));
+    fixture.fake.remove("configmaps", &new, "ghost");
+    fixture.fake.put("configmaps", &new, "a", "1");
+    fixture.fake.put("configmaps", &old, "a", "1");
+    held.set(1, Some(fixture.fake.revision()));
     poll::holds("the new shard", || store.find(&new, "a").is_some()).await.unwrap();
-    let mut late = pin!(informer.reached(stage.fake.revision()));
-    if stage.door == Door::Grpc {
+    let mut late = pin!(informer.reached(fixture.fake.revision()));
+    if fixture.transport == Transport::Grpc {
         assert!(futures::poll!(&mut late).is_pending(), "the old one is behind");
     }
-    stage.fake.release();
+    fixture.fake.release();
     timeout(TIMEOUT, late).await.unwrap();
     assert!(store.find(&old, "a").is_some() && store.len() == 2);
     while let Ok(event) = events.try_recv() {
-        assert_eq!(event.change.object().key().name, "a", "what was gone when the shard was listed is never told of");
+        assert_eq!(
+            event.change.object().key().name,
+            "a",
+            "an object deleted before its shard was listed yields no event"
+        );
     }
-    // What the watch would go on from is forgotten, just when another shard comes and one goes and comes back.
-    stage.fake.hold("configmaps");
-    stage.fake.remove("configmaps", &old, "a");
-    stage.fake.put("configmaps", &place(2, 0), "a", "1");
-    stage.fake.compact();
-    held.set(2, Some(stage.fake.revision()));
+    // The watch's revision is compacted while one shard is acquired and another is reacquired.
+    fixture.fake.hold("configmaps");
+    fixture.fake.remove("configmaps", &old, "a");
+    fixture.fake.put("configmaps", &namespace_in(2, 0), "a", "1");
+    fixture.fake.compact();
+    held.set(2, Some(fixture.fake.revision()));
     held.set(1, None);
-    held.set(1, Some(stage.fake.revision()));
-    stage.fake.cut();
-    stage.fake.release();
-    let expected: BTreeSet<_> = [1, 2].map(|shard| format!("{}/a", place(shard, 0))).into();
+    held.set(1, Some(fixture.fake.revision()));
+    fixture.fake.disconnect();
+    fixture.fake.release();
+    let expected: BTreeSet<_> = [1, 2].map(|shard| format!("{}/a", namespace_in(shard, 0))).into();
     poll::holds("what is there", || names(&store) == expected).await.unwrap();
 }
 
-async fn sees_each_version_once_while_shards_move(stage: Stage) {
+async fn sees_each_version_once_while_shards_move(fixture: Fixture) {
     let mut held = Held::new(&[]);
-    let informer = Informer::<ConfigMap>::builder(&stage.client).within(&held.claim).start(&stage.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
     let mut events = informer.subscribe();
     let mut known: BTreeMap<ObjectKey, i64> = BTreeMap::new();
     for round in 0..400u32 {
         let shard = rand::random_range(0..SHARDS);
-        let namespace = place(shard, rand::random_range(0..2));
+        let namespace = namespace_in(shard, rand::random_range(0..2));
         let name = format!("m{}", rand::random_range(0..3));
         match rand::random_range(0..10) {
-            0 => stage.fake.remove("configmaps", &namespace, &name),
+            0 => fixture.fake.remove("configmaps", &namespace, &name),
             1 if held.now.contains_key(&shard) => held.set(shard, None),
-            1 | 2 => held.set(shard, Some(stage.fake.revision())),
-            3 if round % 5 == 0 => stage.fake.cut(),
-            4 if round % 10 == 0 => stage.fake.compact(),
-            _ => stage.fake.put("configmaps", &namespace, &name, &round.to_string()),
+            1 | 2 => held.set(shard, Some(fixture.fake.revision())),
+            3 if round % 5 == 0 => fixture.fake.disconnect(),
+            4 if round % 10 == 0 => fixture.fake.compact(),
+            _ => fixture.fake.put("configmaps", &namespace, &name, &round.to_string()),
         }
         if round % 7 == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
     if held.now.is_empty() {
-        held.set(0, Some(stage.fake.revision()));
+        held.set(0, Some(fixture.fake.revision()));
     }
-    let (all, _) = stage.fake.list("configmaps", "");
+    let (all, _) = fixture.fake.list("configmaps", "");
     let all = all.into_iter().map(|(object, _)| serde_json::from_value::<ConfigMap>(object).unwrap());
     let expected: BTreeMap<_, _> =
         all.filter(|map| held.now.contains_key(&shard_of(map))).map(|map| (map.key(), map.revision())).collect();
@@ -239,28 +243,29 @@ async fn sees_each_version_once_while_shards_move(stage: Stage) {
             Change::Deleted(_) => assert!(known.remove(&key).is_some(), "{key} was deleted twice"),
         }
     }
-    assert_eq!(known, expected, "the events tell the same");
+    assert_eq!(known, expected, "the events match the store");
 }
 
-/// Notes where it works; copies a ConfigMap's text into a Secret's name when it is told to write.
+/// Records its reconciliations. For a ConfigMap whose text starts with "wait", it then creates a Secret named after
+/// that.
 struct Copies {
     client: trireme_client::Client,
     maps: Store<ConfigMap>,
-    rounds: Mutex<Vec<(ObjectKey, Option<String>)>>,
-    /// Rounds of maps with this text wait until it changes.
+    reconciles: Mutex<Vec<(ObjectKey, Option<String>)>>,
+    /// A waiting reconciliation continues when this equals its ConfigMap's text.
     gate: watch::Sender<String>,
-    ends: Mutex<Vec<Result<(), Error>>>,
+    results: Mutex<Vec<Result<(), Error>>>,
 }
 
 impl Copies {
-    fn new(stage: &Stage, maps: &Informer<ConfigMap>) -> Arc<Self> {
-        let (rounds, ends) = (Mutex::default(), Mutex::default());
+    fn new(fixture: &Fixture, maps: &Informer<ConfigMap>) -> Arc<Self> {
+        let (reconciles, results) = (Mutex::default(), Mutex::default());
         let gate = watch::Sender::new(String::new());
-        Arc::new(Self { client: stage.client.clone(), maps: maps.store(), rounds, gate, ends })
+        Arc::new(Self { client: fixture.client.clone(), maps: maps.store(), reconciles, gate, results })
     }
 
-    fn rounds(&self, namespace: &str) -> usize {
-        self.rounds.lock().iter().filter(|(key, _)| key.namespace == namespace).count()
+    fn reconciles(&self, namespace: &str) -> usize {
+        self.reconciles.lock().iter().filter(|(key, _)| key.namespace == namespace).count()
     }
 }
 
@@ -268,93 +273,93 @@ impl Copies {
 impl Reconciler for Copies {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let text = self.maps.get(key).map(|map| text(&map).to_owned());
-        self.rounds.lock().push((key.clone(), text.clone()));
+        self.reconciles.lock().push((key.clone(), text.clone()));
         let Some(text) = text else { return Ok(Action::Done) };
         if text.starts_with("wait") {
             let _ = self.gate.subscribe().wait_for(|gate| *gate == text).await;
-            // What it looks at is still there.
+            // Its object must still be cached.
             let seen = self.maps.get(key).is_some();
             let copy: Secret = serde_json::from_value(json!({"metadata": {"name": format!("{text}-{seen}")}})).unwrap();
-            let made = self.client.namespaced::<Secret>(&key.namespace).create(&PostParams::default(), &copy).await;
-            self.ends.lock().push(made.map(drop));
+            let created = self.client.namespaced::<Secret>(&key.namespace).create(&PostParams::default(), &copy).await;
+            self.results.lock().push(created.map(drop));
         }
         Ok(Action::Done)
     }
 }
 
-fn start(stage: &Stage, claim: &ShardLease, workers: usize) -> Arc<Copies> {
-    let maps = Informer::<ConfigMap>::builder(&stage.client).within(claim).start(&stage.tasks);
-    let copies = Copies::new(stage, &maps);
-    let controller = Controller::new("copies").watch(&maps, |map| vec![map.key()]).claim(claim);
-    stage.tasks.spawn("copies", controller.run(workers, copies.clone()));
+fn start(fixture: &Fixture, lease: &ShardLease, workers: usize) -> Arc<Copies> {
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).within(lease).start(&fixture.tasks);
+    let copies = Copies::new(fixture, &maps);
+    let controller = Controller::new("copies").watch(&maps, |map| vec![map.key()]).claim(lease);
+    fixture.tasks.spawn("copies", controller.run(workers, copies.clone()));
     copies
 }
 
-async fn works_where_it_holds_and_when_it_sees(stage: Stage) {
-    let (a, b) = (place(0, 0), place(1, 0));
-    stage.fake.put("configmaps", &a, "m", "1");
-    stage.fake.put("configmaps", &b, "m", "1");
+async fn reconciles_only_held_and_synced_shards(fixture: Fixture) {
+    let (a, b) = (namespace_in(0, 0), namespace_in(1, 0));
+    fixture.fake.put("configmaps", &a, "m", "1");
+    fixture.fake.put("configmaps", &b, "m", "1");
     let mut held = Held::new(&[(0, 1)]);
-    let copies = start(&stage, &held.claim, 2);
-    poll::holds("the shard that is held", || copies.rounds(&a) == 1).await.unwrap();
-    stage.fake.hold_lists(true);
-    let lists = stage.fake.lists();
-    held.set(1, Some(stage.fake.revision()));
-    poll::holds("the list of the other", || stage.fake.lists() > lists).await.unwrap();
-    stage.fake.put("configmaps", &a, "m", "2");
-    poll::holds("the first goes on", || copies.rounds(&a) == 2).await.unwrap();
-    assert_eq!(copies.rounds(&b), 0, "it works with open eyes only");
-    stage.fake.hold_lists(false);
-    poll::holds("the other", || copies.rounds(&b) == 1).await.unwrap();
-    // Held anew: everything in it is looked at anew, and nothing else is.
-    held.set(1, Some(stage.fake.revision() + 1));
-    poll::holds("the next term", || copies.rounds(&b) == 2).await.unwrap();
+    let copies = start(&fixture, &held.lease, 2);
+    poll::holds("the shard that is held", || copies.reconciles(&a) == 1).await.unwrap();
+    fixture.fake.hold_lists(true);
+    let lists = fixture.fake.lists();
+    held.set(1, Some(fixture.fake.revision()));
+    poll::holds("the list of the other", || fixture.fake.lists() > lists).await.unwrap();
+    fixture.fake.put("configmaps", &a, "m", "2");
+    poll::holds("the first goes on", || copies.reconciles(&a) == 2).await.unwrap();
+    assert_eq!(copies.reconciles(&b), 0, "no reconcile before the shard is listed");
+    fixture.fake.hold_lists(false);
+    poll::holds("the other", || copies.reconciles(&b) == 1).await.unwrap();
+    // After reacquiring a shard, all of its keys are reconciled, and no others.
+    held.set(1, Some(fixture.fake.revision() + 1));
+    poll::holds("the next term", || copies.reconciles(&b) == 2).await.unwrap();
     held.set(1, None);
-    stage.fake.put("configmaps", &b, "m", "2");
-    stage.fake.put("configmaps", &a, "m", "3");
-    poll::holds("the first alone", || copies.rounds(&a) == 3).await.unwrap();
-    assert_eq!(copies.rounds(&b), 2);
-    assert!(copies.rounds.lock().iter().all(|(_, text)| text.is_some()), "nobody looked at a shard that was gone");
+    fixture.fake.put("configmaps", &b, "m", "2");
+    fixture.fake.put("configmaps", &a, "m", "3");
+    poll::holds("the first alone", || copies.reconciles(&a) == 3).await.unwrap();
+    assert_eq!(copies.reconciles(&b), 2);
+    assert!(copies.reconciles.lock().iter().all(|(_, text)| text.is_some()), "no reconcile ran in a lost shard");
 }
 
-async fn what_runs_ends_with_its_shard_and_others_go_on(stage: Stage) {
-    let (a, b) = (place(0, 0), place(1, 0));
-    stage.fake.put("configmaps", &a, "m", "wait-a");
-    stage.fake.put("configmaps", &b, "m", "wait-b");
+async fn losing_a_shard_aborts_only_its_reconciles(fixture: Fixture) {
+    let (a, b) = (namespace_in(0, 0), namespace_in(1, 0));
+    fixture.fake.put("configmaps", &a, "m", "wait-a");
+    fixture.fake.put("configmaps", &b, "m", "wait-b");
     let mut held = Held::new(&[(0, 1), (1, 1)]);
-    let copies = start(&stage, &held.claim, 2);
-    poll::holds("both run", || copies.rounds(&a) + copies.rounds(&b) == 2).await.unwrap();
+    let copies = start(&fixture, &held.lease, 2);
+    poll::holds("both run", || copies.reconciles(&a) + copies.reconciles(&b) == 2).await.unwrap();
     held.set(0, None);
-    stage.fake.put("configmaps", &b, "other", "1");
-    poll::holds("there is room for another", || copies.rounds(&b) == 2).await.unwrap();
+    fixture.fake.put("configmaps", &b, "other", "1");
+    poll::holds("there is room for another", || copies.reconciles(&b) == 2).await.unwrap();
     copies.gate.send_replace("wait-a".to_owned());
     copies.gate.send_replace("wait-b".to_owned());
-    poll::holds("what goes on is written", || copies.ends.lock().len() == 1).await.unwrap();
-    assert_eq!(stage.fake.list("secrets", &a).0.len(), 0);
+    poll::holds("the remaining shard's write", || copies.results.lock().len() == 1).await.unwrap();
+    assert_eq!(fixture.fake.list("secrets", &a).0.len(), 0);
     // The key that was dropped is worked on again.
     held.set(0, Some(9));
-    poll::holds("the next term", || copies.rounds(&a) == 2).await.unwrap();
+    poll::holds("the next term", || copies.reconciles(&a) == 2).await.unwrap();
 }
 
-async fn work_that_is_given_away_still_sees_its_objects(stage: Stage) {
-    if stage.door == Door::Rest {
-        // Nothing is cut there.
+async fn objects_stay_cached_during_a_handover(fixture: Fixture) {
+    if fixture.transport == Transport::Rest {
+        // There is only one shard over REST.
         return;
     }
     for shard in 0..SHARDS {
-        stage.fake.put("configmaps", &place(shard, 0), "m", "wait");
+        fixture.fake.put("configmaps", &namespace_in(shard, 0), "m", "wait");
     }
-    // Long enough for what is left to end before it is cut off, on a busy machine too.
+    // Long enough for running work to finish before the handover times out, even on a busy machine.
     let settings = || Settings::sharded("trireme-test", SHARDS, "host").duration(Duration::from_secs(30));
-    let claim = ShardLease::start(&stage.client, settings(), &stage.tasks);
-    let copies = start(&stage, &claim, SHARDS as usize);
-    poll::holds("all shards are worked in", || copies.rounds.lock().len() == SHARDS as usize).await.unwrap();
-    let _other = ShardLease::start(&stage.client, settings(), &stage.tasks);
-    let left = || claim.holdings().iter().count() < SHARDS as usize;
+    let lease = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
+    let copies = start(&fixture, &lease, SHARDS as usize);
+    poll::holds("all shards are worked in", || copies.reconciles.lock().len() == SHARDS as usize).await.unwrap();
+    let _other = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
+    let left = || lease.holdings().iter().count() < SHARDS as usize;
     poll::holds("one is given away", left).await.unwrap();
     copies.gate.send_replace("wait".to_owned());
-    poll::holds("what ran ends well", || copies.ends.lock().len() == SHARDS as usize).await.unwrap();
-    assert!(copies.ends.lock().iter().all(Result::is_ok));
-    let (made, _) = stage.fake.list("secrets", "");
-    assert!(made.iter().all(|(secret, _)| secret["metadata"]["name"] == "wait-true"), "{made:?}");
+    poll::holds("running reconciles finish", || copies.results.lock().len() == SHARDS as usize).await.unwrap();
+    assert!(copies.results.lock().iter().all(Result::is_ok));
+    let (created, _) = fixture.fake.list("secrets", "");
+    assert!(created.iter().all(|(secret, _)| secret["metadata"]["name"] == "wait-true"), "{created:?}");
 }

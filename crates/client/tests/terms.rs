@@ -1,4 +1,4 @@
-//! A controller under a claim that is lost and won again.
+//! A controller whose lease is lost and reacquired.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,52 +11,52 @@ use trireme_client::claims::Settings;
 use trireme_client::{Action, Controller, Informer, Object, ObjectKey, ReconcileError, Reconciler, ShardLease, Tasks};
 use trireme_testkit::poll::{self, TIMEOUT};
 
-use crate::{Stage, over_both_doors};
+use crate::{Fixture, over_both_transports};
 
-over_both_doors!(what_was_being_worked_on_is_worked_on_in_the_next_term, a_controller_that_went_deaf_fails_the_service,);
+over_both_transports!(an_aborted_key_is_reconciled_in_the_next_term, a_panic_in_a_key_function_fails_the_service,);
 
 const CLAIM: &str = "trireme-test-0";
 
-/// Its first round never ends.
+/// Its first reconciliation never returns.
 #[derive(Default)]
 struct Stuck {
-    rounds: AtomicUsize,
+    reconciles: AtomicUsize,
 }
 
 #[async_trait::async_trait]
 impl Reconciler for Stuck {
     async fn reconcile(&self, _: &ObjectKey) -> Result<Action, ReconcileError> {
-        if self.rounds.fetch_add(1, Ordering::SeqCst) == 0 {
+        if self.reconciles.fetch_add(1, Ordering::SeqCst) == 0 {
             std::future::pending::<()>().await;
         }
         Ok(Action::Done)
     }
 }
 
-async fn what_was_being_worked_on_is_worked_on_in_the_next_term(stage: Stage) {
-    stage.fake.put("configmaps", "default", "a", "1");
-    let maps = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
+async fn an_aborted_key_is_reconciled_in_the_next_term(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "a", "1");
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
     let settings = Settings::single(CLAIM, "host").duration(std::time::Duration::from_secs(1));
-    let claim = ShardLease::start(&stage.client, settings, &stage.tasks);
+    let claim = ShardLease::start(&fixture.client, settings, &fixture.tasks);
     let stuck = Arc::new(Stuck::default());
     let controller = Controller::new("stuck").watch(&maps, |m| vec![m.key()]).claim(&claim);
-    stage.tasks.spawn("controller", controller.run(1, stuck.clone()));
-    poll::holds("the first round begins", || stuck.rounds.load(Ordering::SeqCst) == 1).await.unwrap();
+    fixture.tasks.spawn("controller", controller.run(1, stuck.clone()));
+    poll::holds("the first round begins", || stuck.reconciles.load(Ordering::SeqCst) == 1).await.unwrap();
 
-    // Somebody else takes the claim and is never heard of again, so that it comes back.
+    // Another worker takes the lease and never renews, so it is reacquired.
     let before = claim.entered("").await;
-    stage.fake.seize(CLAIM);
+    fixture.fake.steal_lease(CLAIM);
     claim.doubt();
     timeout(TIMEOUT, before.lost()).await.unwrap();
     let again = timeout(TIMEOUT, claim.entered("")).await.unwrap().epoch();
     assert!(again > before.epoch());
-    poll::holds("a round in the next term", || stuck.rounds.load(Ordering::SeqCst) > 1).await.unwrap();
+    poll::holds("a round in the next term", || stuck.reconciles.load(Ordering::SeqCst) > 1).await.unwrap();
 }
 
-/// What wakes its keys panics: without an end nobody would ever know.
-async fn a_controller_that_went_deaf_fails_the_service(stage: Stage) {
-    stage.fake.put("configmaps", "default", "a", "1");
-    let maps = Informer::<ConfigMap>::builder(&stage.client).start(&stage.tasks);
+/// A panic in a key function would otherwise go unnoticed.
+async fn a_panic_in_a_key_function_fails_the_service(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "a", "1");
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
     let service = trireme_service::tasks::Tasks::new(CancellationToken::new());
     let keys = |_: &ConfigMap| -> Vec<ObjectKey> { panic!("no key") };
     let controller = Controller::new("deaf").watch(&maps, keys);
@@ -65,15 +65,15 @@ async fn a_controller_that_went_deaf_fails_the_service(stage: Stage) {
     assert_eq!(service.failure().as_deref(), Some("task deaf panicked: no key"));
 }
 
-impl crate::fake::Fake {
+impl crate::fake::FakeServer {
     /// Another worker writes itself into a claim record.
-    fn seize(&self, claim: &str) {
+    fn steal_lease(&self, claim: &str) {
         loop {
             let (leases, _) = self.list("leases", "kube-system");
             let record = leases.into_iter().map(|(lease, _)| lease).find(|l| l["metadata"]["name"] == claim);
             let mut body = record.unwrap();
             body["spec"]["holderIdentity"] = json!("other_worker");
-            let ask = crate::fake::Ask {
+            let request = crate::fake::ApiRequest {
                 verb: "update".into(),
                 resource: "leases".into(),
                 namespace: "kube-system".into(),
@@ -82,7 +82,7 @@ impl crate::fake::Fake {
                 ..Default::default()
             };
             // The holder may have renewed meanwhile.
-            if self.handle(ask).is_ok() {
+            if self.handle(request).is_ok() {
                 return;
             }
         }

@@ -4,7 +4,7 @@ use trireme_client::Controller;
 use trireme_testkit::poll;
 
 use crate::restarts::start;
-use crate::{Door, Stage};
+use crate::{Fixture, Transport};
 
 fn metric(name: &str) -> f64 {
     let series = format!(r#"workqueue_{name}{{name="measured"}} "#);
@@ -19,12 +19,12 @@ async fn reaches(name: &str, value: f64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn they_keep_moving_while_all_workers_hang() {
     crate::init_telemetry();
-    let stage = Stage::new(Door::Grpc).await;
-    stage.fake.put("configmaps", "default", "slow-1", "1");
-    let (_, reconciler) = start(&stage, Controller::new("measured"), 2);
+    let fixture = Fixture::new(Transport::Grpc).await;
+    fixture.fake.put("configmaps", "default", "slow-1", "1");
+    let (_, reconciler) = start(&fixture, Controller::new("measured"), 2);
     poll::holds("the first key hangs", || reconciler.started("slow-1") == 1).await.unwrap();
     for name in ["slow-2", "waits", "waits", "fails-once"] {
-        stage.fake.put("configmaps", "default", name, "1");
+        fixture.fake.put("configmaps", "default", name, "1");
     }
     reaches("depth", 2.0).await;
     reaches("adds_total", 4.0).await;

@@ -6,11 +6,11 @@
 //! back.
 //!
 //! Workers count their shards at different times, so during a burst the later count looks larger. A move that is not
-//! [pressing](Shift::pressing) should therefore be made only if it is still indicated a while later.
+//! [urgent](Transfer::urgent) should therefore be made only if it is still indicated a while later.
 
 /// The input of balancing. Workers are identified by their index.
 #[derive(Debug, Clone)]
-pub(super) struct Situation {
+pub(super) struct Assignment {
     /// Whether each worker has renewed recently. The others neither give nor receive shards.
     pub(super) workers: Vec<bool>,
     /// The shards in their order.
@@ -28,7 +28,7 @@ pub(super) struct Shard {
 
 /// A shard that should move to another worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Shift {
+pub(super) struct Transfer {
     /// The shard.
     pub(super) shard: u32,
     /// Its current holder.
@@ -37,7 +37,7 @@ pub(super) struct Shift {
     pub(super) to: usize,
     /// The receiver has less than half of an even share of the shards, as a new worker does, and should get more
     /// regardless of the key counts.
-    pub(super) pressing: bool,
+    pub(super) urgent: bool,
 }
 
 // === impl Shard ===
@@ -48,9 +48,9 @@ impl Shard {
     }
 }
 
-// === impl Situation ===
+// === impl Assignment ===
 
-impl Situation {
+impl Assignment {
     fn loads(&self) -> Vec<u64> {
         let mut loads = vec![0_u64; self.workers.len()];
         for shard in &self.shards {
@@ -63,12 +63,12 @@ impl Situation {
 
     /// The tolerated imbalance: a sixteenth of the worker's keys.
     fn slack(&self, worker: usize) -> u64 {
-        let its = self.shards.iter().filter(|shard| shard.holder == Some(worker));
-        its.fold(0_u64, |sum, shard| sum.saturating_add(shard.keys)) / 16
+        let held_shards = self.shards.iter().filter(|shard| shard.holder == Some(worker));
+        held_shards.fold(0_u64, |sum, shard| sum.saturating_add(shard.keys)) / 16
     }
 
-    fn well(&self) -> impl Iterator<Item = usize> {
-        self.workers.iter().enumerate().filter(|(_, well)| **well).map(|(worker, _)| worker)
+    fn healthy(&self) -> impl Iterator<Item = usize> {
+        self.workers.iter().enumerate().filter(|(_, healthy)| **healthy).map(|(worker, _)| worker)
     }
 
     fn numbered(&self) -> impl Iterator<Item = (u32, Shard)> {
@@ -76,13 +76,13 @@ impl Situation {
     }
 
     /// Assigns the free shards, largest first, each to the least loaded worker.
-    pub(super) fn share_out(&self) -> Vec<(u32, usize)> {
+    pub(super) fn assign_free(&self) -> Vec<(u32, usize)> {
         let mut loads = self.loads();
         let mut free: Vec<(u32, Shard)> = self.numbered().filter(|(_, shard)| shard.holder.is_none()).collect();
         free.sort_by_key(|(_, shard)| std::cmp::Reverse(shard.keys));
         let mut shares = Vec::with_capacity(free.len());
         for (number, shard) in free {
-            let Some(to) = self.well().min_by_key(|worker| loads[*worker]) else { break };
+            let Some(to) = self.healthy().min_by_key(|worker| loads[*worker]) else { break };
             loads[to] = loads[to].saturating_add(shard.weight());
             shares.push((number, to));
         }
@@ -90,20 +90,20 @@ impl Situation {
     }
 
     /// The next move.
-    pub(super) fn next_shift(&self) -> Option<Shift> {
+    pub(super) fn next_transfer(&self) -> Option<Transfer> {
         let loads = self.loads();
-        let to = self.well().min_by_key(|worker| loads[*worker])?;
-        let mut givers: Vec<usize> =
-            self.well().filter(|from| loads[*from] > loads[to].saturating_add(self.slack(*from))).collect();
-        givers.sort_by_key(|worker| std::cmp::Reverse(loads[*worker]));
-        givers.into_iter().find_map(|from| {
+        let to = self.healthy().min_by_key(|worker| loads[*worker])?;
+        let mut donors: Vec<usize> =
+            self.healthy().filter(|from| loads[*from] > loads[to].saturating_add(self.slack(*from))).collect();
+        donors.sort_by_key(|worker| std::cmp::Reverse(loads[*worker]));
+        donors.into_iter().find_map(|from| {
             let gap = loads[from] - loads[to];
-            let its = self.numbered().filter(|(_, shard)| shard.holder == Some(from));
-            let useful = its.filter(|(_, shard)| shard.weight() <= gap - gap.div_ceil(4));
+            let held_shards = self.numbered().filter(|(_, shard)| shard.holder == Some(from));
+            let useful = held_shards.filter(|(_, shard)| shard.weight() <= gap - gap.div_ceil(4));
             let (shard, _) = useful.min_by_key(|(_, shard)| gap.abs_diff(shard.weight().saturating_mul(2)))?;
             let has = self.shards.iter().filter(|shard| shard.holder == Some(to)).count();
-            let pressing = has * self.well().count() * 2 < self.shards.len();
-            Some(Shift { shard, from, to, pressing })
+            let urgent = has * self.healthy().count() * 2 < self.shards.len();
+            Some(Transfer { shard, from, to, urgent })
         })
     }
 }
@@ -115,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    impl Situation {
+    impl Assignment {
         /// Free shards with these key counts.
         fn free(workers: usize, keys: impl IntoIterator<Item = u64>) -> Self {
             let shards = keys.into_iter().map(|keys| Shard { holder: None, keys }).collect();
@@ -123,21 +123,21 @@ mod tests {
         }
 
         fn share(&mut self) {
-            for (shard, to) in self.share_out() {
+            for (shard, to) in self.assign_free() {
                 self.shards[shard as usize].holder = Some(to);
             }
         }
 
         /// Applies moves until there are none, and returns them.
-        fn settle(&mut self) -> Vec<Shift> {
-            let mut shifts = Vec::new();
-            while let Some(shift) = self.next_shift() {
-                let shard = &mut self.shards[shift.shard as usize];
-                assert_eq!(shard.holder.replace(shift.to), Some(shift.from));
-                shifts.push(shift);
-                assert!(shifts.len() < 10_000, "it never ends: {self:?}");
+        fn settle(&mut self) -> Vec<Transfer> {
+            let mut transfers = Vec::new();
+            while let Some(transfer) = self.next_transfer() {
+                let shard = &mut self.shards[transfer.shard as usize];
+                assert_eq!(shard.holder.replace(transfer.to), Some(transfer.from));
+                transfers.push(transfer);
+                assert!(transfers.len() < 10_000, "balancing does not terminate: {self:?}");
             }
-            shifts
+            transfers
         }
 
         fn counts(&self) -> Vec<usize> {
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn empty_shards_are_spread_evenly() {
         for workers in 1..=9 {
-            let mut all = Situation::free(workers, [0; 64]);
+            let mut all = Assignment::free(workers, [0; 64]);
             all.share();
             let counts = all.counts();
             assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
@@ -167,22 +167,22 @@ mod tests {
             let moved = all.settle();
             let counts = all.counts();
             assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
-            assert!(moved.iter().all(|shift| shift.to == workers), "only the new one gets something");
+            assert!(moved.iter().all(|transfer| transfer.to == workers), "only the new worker receives shards");
         }
     }
 
     #[test]
-    fn any_situation_settles_in_balance_and_stays() {
+    fn any_assignment_converges_to_balance() {
         for seed in 0..2_000 {
             let mut random = StdRng::seed_from_u64(seed);
             let workers = random.random_range(1..9);
             let shards = random.random_range(1..65);
-            let mut all = Situation::free(workers, (0..shards).map(|_| keys(&mut random)).collect::<Vec<_>>());
+            let mut all = Assignment::free(workers, (0..shards).map(|_| keys(&mut random)).collect::<Vec<_>>());
             for shard in &mut all.shards {
                 shard.holder = Some(random.random_range(0..workers));
             }
-            let shifts = all.settle();
-            assert!(shifts.len() <= shards * 2, "seed {seed}: {} moves of {shards}", shifts.len());
+            let transfers = all.settle();
+            assert!(transfers.len() <= shards * 2, "seed {seed}: {} moves of {shards}", transfers.len());
             let loads = all.loads();
             let least = *loads.iter().min().unwrap();
             for shard in &all.shards {
@@ -195,10 +195,10 @@ mod tests {
     }
 
     #[test]
-    fn small_changes_move_nothing_back_and_forth() {
+    fn small_changes_cause_no_oscillation() {
         for seed in 0..200 {
             let mut random = StdRng::seed_from_u64(seed);
-            let mut all = Situation::free(4, (0..128).map(|_| random.random_range(20..60)).collect::<Vec<_>>());
+            let mut all = Assignment::free(4, (0..128).map(|_| random.random_range(20..60)).collect::<Vec<_>>());
             all.share();
             all.settle();
             let usual: Vec<u64> = all.shards.iter().map(|shard| shard.keys).collect();
@@ -214,28 +214,28 @@ mod tests {
     }
 
     #[test]
-    fn only_a_worker_that_has_hardly_anything_is_pressing() {
-        let mut all = Situation::free(2, [10; 8]);
+    fn only_a_nearly_idle_worker_is_urgent() {
+        let mut all = Assignment::free(2, [10; 8]);
         all.shards.iter_mut().for_each(|shard| shard.holder = Some(0));
-        let pressing: Vec<bool> = all.settle().iter().map(|shift| shift.pressing).collect();
-        assert_eq!(pressing, [true, true, false, false]);
+        let urgent: Vec<bool> = all.settle().iter().map(|transfer| transfer.urgent).collect();
+        assert_eq!(urgent, [true, true, false, false]);
     }
 
     #[test]
-    fn who_is_not_well_gets_nothing() {
-        let mut all = Situation::free(3, [5; 9]);
+    fn unhealthy_workers_get_no_shards() {
+        let mut all = Assignment::free(3, [5; 9]);
         all.workers[1] = false;
         all.share();
         assert_eq!(all.counts(), [5, 0, 4]);
-        assert_eq!(all.next_shift(), None);
+        assert_eq!(all.next_transfer(), None);
         all.workers = vec![false; 3];
-        assert_eq!((all.next_shift(), all.share_out()), (None, vec![]));
+        assert_eq!((all.next_transfer(), all.assign_free()), (None, vec![]));
     }
 
     #[test]
-    fn a_shard_that_is_too_big_to_share_keeps_no_other_back() {
+    fn a_huge_shard_does_not_block_other_moves() {
         // The first has one giant, the second ten small ones, the third nothing.
-        let mut all = Situation::free(3, std::iter::once(100_000).chain([50; 10]));
+        let mut all = Assignment::free(3, std::iter::once(100_000).chain([50; 10]));
         all.shards[0].holder = Some(0);
         all.shards[1..].iter_mut().for_each(|shard| shard.holder = Some(1));
         all.settle();

@@ -12,10 +12,10 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use tokio::time::Instant;
 
+use super::expiry::ExpiryTracker;
 use super::holdings::{Holdings, Term};
 use super::leases::{Leases, NAMESPACE, duration, seconds};
-use super::observe::ExpiryTracker;
-use super::overview::Picture;
+use super::overview::Observation;
 use super::protocol::{Protocol, Shared, Trigger};
 use super::record::{GroupSnapshot, Heartbeat, Record, Records as _};
 use super::settings::{Names, Settings};
@@ -39,7 +39,7 @@ pub(super) struct Election {
     /// When the last successful renewal was sent.
     renewed: Instant,
     next_poll: Instant,
-    silences: ExpiryTracker,
+    expiry_tracker: ExpiryTracker,
 }
 
 #[async_trait::async_trait]
@@ -48,7 +48,7 @@ impl Protocol for Election {
         if trigger != Trigger::Shutdown {
             return self.poll().await;
         }
-        if tokio::time::timeout(Duration::from_secs(2), self.give_back()).await.is_err() {
+        if tokio::time::timeout(Duration::from_secs(2), self.release()).await.is_err() {
             tracing::debug!(claim = self.name(), "timed out releasing the leader lease");
         }
     }
@@ -75,7 +75,7 @@ impl Election {
             term: None,
             renewed: Instant::now(),
             next_poll: Instant::now(),
-            silences: ExpiryTracker::new(settings.duration),
+            expiry_tracker: ExpiryTracker::new(settings.duration),
             settings,
         }
     }
@@ -85,7 +85,7 @@ impl Election {
     }
 
     async fn poll(&mut self) {
-        let (began, interval) = (Instant::now(), self.settings.duration / 5);
+        let (started, interval) = (Instant::now(), self.settings.duration / 5);
         let limit = interval.max(Duration::from_millis(500));
         let failure = match tokio::time::timeout(limit, self.round()).await {
             Ok(round) => round.err(),
@@ -99,32 +99,32 @@ impl Election {
             self.lose("failed to renew lease");
         }
         // A standby polls often enough that one late response does not restart its expiry timer.
-        self.next_poll = began + if self.term.is_some() { interval } else { interval / 2 };
+        self.next_poll = started + if self.term.is_some() { interval } else { interval / 2 };
     }
 
     async fn round(&mut self) -> Result<(), Error> {
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         let (record, fenced) = tokio::try_join!(self.leases.get_opt(self.name()), self.fenced())?;
-        self.show(record.as_ref());
+        self.publish_overview(record.as_ref());
         let mut others = fenced.clone();
         if let Some(holder) = holder(record.as_ref()).filter(|holder| **holder != *self.identity) {
             self.lose("another worker holds it");
-            others.entry(holder).or_insert_with(|| record.as_ref().map(sign).unwrap_or_default());
+            others.entry(holder).or_insert_with(|| record.as_ref().map(heartbeat_of).unwrap_or_default());
         }
-        self.silences.read(&others, asked, Instant::now());
-        if others.keys().any(|other| !self.silences.is_gone(other)) {
+        self.expiry_tracker.read(&others, sent_at, Instant::now());
+        if others.keys().any(|other| !self.expiry_tracker.is_expired(other)) {
             self.lose("another worker is active");
             return Ok(());
         }
-        for (worker, sign) in &fenced {
-            self.fenced.bury(worker, sign.revision).await?;
+        for (worker, heartbeat) in &fenced {
+            self.fenced.delete_worker(worker, heartbeat.revision).await?;
         }
         let next = self.next(record.as_ref());
         let written = match record {
             Some(_) => self.leases.update(&PostParams::default(), &next).await?,
             None => self.leases.create(&PostParams::default(), &next).await?,
         };
-        self.renewed = asked;
+        self.renewed = sent_at;
         if self.term.is_none() {
             // The record changes with every renewal, so the epoch is the revision of the first write.
             let epoch = written.revision();
@@ -138,10 +138,10 @@ impl Election {
 
     /// The workers of the same group that use fences.
     async fn fenced(&self) -> Result<BTreeMap<Arc<str>, Heartbeat>, Error> {
-        match self.fenced.look().await {
+        match self.fenced.list().await {
             // A worker that may not list Leases is on another API server, which has no such workers.
             Err(error) if error.code() == Some(403) => Ok(BTreeMap::new()),
-            seen => seen.map(|sight| sight.workers),
+            seen => seen.map(|snapshot| snapshot.workers),
         }
     }
 
@@ -186,8 +186,8 @@ impl Election {
         }
     }
 
-    fn show(&self, lease: Option<&Lease>) {
-        let mut sight = GroupSnapshot { shards: Some(1), ..GroupSnapshot::default() };
+    fn publish_overview(&self, lease: Option<&Lease>) {
+        let mut snapshot = GroupSnapshot { shards: Some(1), ..GroupSnapshot::default() };
         if let (Some(lease), Some(holder)) = (lease, holder(lease)) {
             let spec = lease.spec.clone().unwrap_or_default();
             let record = Record {
@@ -197,16 +197,20 @@ impl Election {
                 keys: 0,
                 moves: spec.lease_transitions.unwrap_or_default(),
             };
-            sight.claims.insert(0, record);
-            sight.workers.insert(holder, sign(lease));
+            snapshot.claims.insert(0, record);
+            snapshot.workers.insert(holder, heartbeat_of(lease));
         }
-        let heard = |worker: &Arc<str>| Some((worker.clone(), self.silences.heard(worker)?));
-        let heard: BTreeMap<_, _> = sight.workers.keys().filter_map(heard).collect();
-        self.shared.overview.send_replace(Arc::new(Picture { shards: 1, sight: Arc::new(sight), heard }));
+        let last_renewed = |worker: &Arc<str>| Some((worker.clone(), self.expiry_tracker.last_renewed(worker)?));
+        let last_renewed: BTreeMap<_, _> = snapshot.workers.keys().filter_map(last_renewed).collect();
+        self.shared.overview.send_replace(Arc::new(Observation {
+            shards: 1,
+            snapshot: Arc::new(snapshot),
+            last_renewed,
+        }));
     }
 
     /// Clears the record's holder once all work has finished.
-    async fn give_back(&mut self) {
+    async fn release(&mut self) {
         if let Some(mut term) = self.term.take() {
             term.leave();
             self.shared.state.send_replace(Arc::new(Holdings::of(1, BTreeMap::from([(0, term.clone())]))));
@@ -225,7 +229,7 @@ impl Election {
 }
 
 /// Interprets a record as its holder's heartbeat.
-fn sign(record: &Lease) -> Heartbeat {
+fn heartbeat_of(record: &Lease) -> Heartbeat {
     let duration = duration(record.spec.as_ref().and_then(|spec| spec.lease_duration_seconds));
     Heartbeat { revision: record.revision(), duration, ..Heartbeat::default() }
 }

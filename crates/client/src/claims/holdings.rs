@@ -103,12 +103,12 @@ impl Holdings {
 
     /// The shard of a partition key ([`shard::place`]).
     #[must_use]
-    pub fn shard_of(&self, place: &str) -> u32 {
+    pub fn shard_of(&self, partition_key: &str) -> u32 {
         if self.shards == 1 {
             return 0;
         }
         // The last shard whose first hash, rounded down, does not exceed the key's.
-        let above = (u128::from(shard::hash(place)) + 1) * u128::from(self.shards);
+        let above = (u128::from(shard::hash(partition_key)) + 1) * u128::from(self.shards);
         u32::try_from((above - 1) >> 64).unwrap_or(0)
     }
 
@@ -118,7 +118,7 @@ impl Holdings {
     }
 
     /// Whether work that began in this epoch may continue.
-    pub(super) fn goes_on(&self, shard: u32, epoch: i64) -> bool {
+    pub(super) fn is_current(&self, shard: u32, epoch: i64) -> bool {
         self.kept(shard) == Some(epoch)
     }
 }
@@ -136,12 +136,16 @@ pub struct Hold {
 // === impl Hold ===
 
 impl Hold {
-    /// Starts an operation if the shard of `place` is held.
-    pub(super) fn enter(names: &Arc<Names>, state: &watch::Receiver<Arc<Holdings>>, place: &str) -> Option<Self> {
+    /// Starts an operation if the shard of `partition_key` is held.
+    pub(super) fn enter(
+        names: &Arc<Names>,
+        state: &watch::Receiver<Arc<Holdings>>,
+        partition_key: &str,
+    ) -> Option<Self> {
         let holdings = state.borrow().clone();
-        let shard = holdings.shard_of(place);
+        let shard = holdings.shard_of(partition_key);
         let term = holdings.held.get(&shard).filter(|term| !term.leaving)?;
-        if !holdings.range(shard).holds(place) {
+        if !holdings.range(shard).holds(partition_key) {
             return None;
         }
         let counted = term.work.token();
@@ -177,14 +181,14 @@ impl Hold {
     /// Whether the work must stop now; see [`Hold::lost`].
     #[must_use]
     pub(crate) fn is_lost(&self) -> bool {
-        !self.state.borrow().goes_on(self.shard, self.epoch)
+        !self.state.borrow().is_current(self.shard, self.epoch)
     }
 
     /// Waits until the work must stop: the lease is lost, or a handover has timed out. Starting a handover does not
     /// stop it.
     pub async fn lost(&self) {
         let mut state = self.state.clone();
-        let _ = state.wait_for(|holdings| !holdings.goes_on(self.shard, self.epoch)).await;
+        let _ = state.wait_for(|holdings| !holdings.is_current(self.shard, self.epoch)).await;
     }
 }
 
@@ -193,12 +197,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_in_the_shard_whose_range_holds_it() {
+    fn a_key_maps_to_the_shard_whose_range_holds_it() {
         for shards in [1, 2, 3, 7, 64, 100] {
             let holdings = Holdings::new(shards, []);
             for n in 0..500 {
-                let place = format!("team-{n}");
-                assert!(holdings.range(holdings.shard_of(&place)).holds(&place), "{place} of {shards}");
+                let partition_key = format!("team-{n}");
+                assert!(
+                    holdings.range(holdings.shard_of(&partition_key)).holds(&partition_key),
+                    "{partition_key} of {shards}"
+                );
             }
         }
         assert_eq!(Holdings::new(1, []).shard_of(""), 0);
@@ -208,14 +215,18 @@ mod tests {
     async fn work_begins_only_where_the_shard_is_held() {
         let names = Arc::new(Names::Shards("test".to_owned()));
         let all = Holdings::new(2, []);
-        let place = (0..).map(|n| format!("team-{n}")).find(|place| all.shard_of(place) == 1).unwrap();
+        let partition_key =
+            (0..).map(|n| format!("team-{n}")).find(|partition_key| all.shard_of(partition_key) == 1).unwrap();
         let (publish, state) = watch::channel(Arc::new(Holdings::new(2, [(0, 5)])));
-        assert!(Hold::enter(&names, &state, &place).is_none());
+        assert!(Hold::enter(&names, &state, &partition_key).is_none());
         publish.send_replace(Arc::new(Holdings::new(2, [(1, 7)])));
-        let hold = Hold::enter(&names, &state, &place).unwrap();
+        let hold = Hold::enter(&names, &state, &partition_key).unwrap();
         let fence = hold.fence("test", "a/b");
         assert_eq!((fence.claim.as_str(), fence.shard, fence.epoch), ("test-1", 1, 7));
-        assert!(Hold::enter(&names, &state, "").is_none(), "what has no place is in no shard of several");
+        assert!(
+            Hold::enter(&names, &state, "").is_none(),
+            "an empty partition key is in no shard if there are several"
+        );
         publish.send_replace(Arc::new(Holdings::new(2, [(1, 9)])));
         hold.lost().await;
     }

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use trireme_machinery::shard::{Range, SELECTOR};
 
 use super::record::{GroupSnapshot, Heartbeat, Keys, Move, Record, Records};
-use super::settings::{MOST_SHARDS, Names, Settings};
+use super::settings::{MAX_SHARDS, Names, Settings};
 use crate::api::Api;
 use crate::client::Client;
 use crate::clock::Clock;
@@ -35,7 +35,7 @@ const SHARDS: &str = "trireme.dev/shards";
 /// The annotation with key counts: a number on a shard's record, and `shard=number` pairs on a worker's Lease.
 const KEYS: &str = "trireme.dev/keys";
 /// The annotation that identifies a worker's set of controllers.
-const SORT: &str = "trireme.dev/doing";
+const CONTROLLER_SET: &str = "trireme.dev/doing";
 /// The name prefix of workers' Leases.
 const WORKER: &str = "trireme-worker-";
 
@@ -46,7 +46,7 @@ pub(super) struct Leases {
     /// The group's name as a label value.
     group: String,
     /// Identifies this worker's set of controllers.
-    sort: Arc<str>,
+    controller_set: Arc<str>,
     /// Written into each Lease, and honored by the other workers.
     duration: Duration,
     clock: Clock,
@@ -58,20 +58,27 @@ impl Leases {
             api: client.namespaced(NAMESPACE),
             group: label(names.group()),
             names: names.clone(),
-            sort: settings.sort.clone(),
+            controller_set: settings.controller_set.clone(),
             duration: settings.duration,
             clock: settings.clock.clone(),
         }
     }
 
     /// A Lease that replaces revision `before`, or a new one for 0.
-    fn lease(&self, name: String, role: &str, before: i64, notes: BTreeMap<String, String>, spec: LeaseSpec) -> Lease {
+    fn lease(
+        &self,
+        name: String,
+        role: &str,
+        before: i64,
+        annotations: BTreeMap<String, String>,
+        spec: LeaseSpec,
+    ) -> Lease {
         let label = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let metadata = ObjectMeta {
             name: Some(name),
             namespace: Some(NAMESPACE.to_owned()),
             labels: Some(BTreeMap::from([label(GROUP, &self.group), label(ROLE, role)])),
-            annotations: Some(notes),
+            annotations: Some(annotations),
             resource_version: (before > 0).then(|| before.to_string()),
             ..ObjectMeta::default()
         };
@@ -94,10 +101,10 @@ impl Leases {
     /// edited. Its holder is fenced off.
     async fn take_over(&self, lease: &Lease, exists: Error) -> Result<Lease, Error> {
         let found = self.api.get(name(lease)).await?;
-        let (shown, meant) = (self.shown(&found), self.shown(lease));
-        let is_same = shown.shards.is_some() == meant.shards.is_some()
-            && shown.claims.keys().eq(meant.claims.keys())
-            && shown.workers.keys().eq(meant.workers.keys());
+        let (parsed, intended) = (self.parsed(&found), self.parsed(lease));
+        let is_same = parsed.shards.is_some() == intended.shards.is_some()
+            && parsed.claims.keys().eq(intended.claims.keys())
+            && parsed.workers.keys().eq(intended.workers.keys());
         if is_same {
             return Err(exists);
         }
@@ -107,16 +114,17 @@ impl Leases {
     }
 
     /// How a read would interpret this Lease.
-    fn shown(&self, lease: &Lease) -> GroupSnapshot {
-        let mut sight = GroupSnapshot::default();
-        self.read(lease, &mut sight);
-        sight
+    fn parsed(&self, lease: &Lease) -> GroupSnapshot {
+        let mut snapshot = GroupSnapshot::default();
+        self.read(lease, &mut snapshot);
+        snapshot
     }
 
     fn claim(&self, to: &Move) -> Lease {
         let now = Some(MicroTime(self.clock.now()));
         let keys = Range::of(to.shard, to.shards).unwrap_or(Range::EVERYTHING);
-        let notes = BTreeMap::from([(SELECTOR.to_owned(), keys.to_string()), (KEYS.to_owned(), to.keys.to_string())]);
+        let annotations =
+            BTreeMap::from([(SELECTOR.to_owned(), keys.to_string()), (KEYS.to_owned(), to.keys.to_string())]);
         let spec = LeaseSpec {
             holder_identity: Some(to.to.to_string()),
             lease_duration_seconds: Some(seconds(self.duration)),
@@ -126,16 +134,16 @@ impl Leases {
             ..LeaseSpec::default()
         };
         let before = to.before.as_ref().map_or(0, |before| before.epoch);
-        self.lease(self.names.record(to.shard), "claim", before, notes, spec)
+        self.lease(self.names.record(to.shard), "claim", before, annotations, spec)
     }
 
     /// Adds one Lease to the snapshot. Shard records must come after the one with the shard count.
-    fn read(&self, lease: &Lease, sight: &mut GroupSnapshot) {
+    fn read(&self, lease: &Lease, snapshot: &mut GroupSnapshot) {
         let labels = lease.metadata.labels.as_ref();
         if labels.and_then(|labels| labels.get(GROUP)) != Some(&self.group) {
             return;
         }
-        let note = |name: &str| lease.metadata.annotations.as_ref().and_then(|notes| notes.get(name));
+        let annotation = |name: &str| lease.metadata.annotations.as_ref().and_then(|annotations| annotations.get(name));
         let name = name(lease);
         let spec = lease.spec.clone().unwrap_or_default();
         let holder: Arc<str> = spec.holder_identity.unwrap_or_default().into();
@@ -144,34 +152,34 @@ impl Leases {
                 let Some(id) = name.strip_prefix(WORKER) else { return };
                 // Whichever holder it names, it is looked up and deleted by its own name.
                 let worker = if worker_lease(&holder) == name { holder } else { id.into() };
-                let keys = note(KEYS).map(String::as_str).map(read_keys).unwrap_or_default();
-                let sign = Heartbeat {
+                let keys = annotation(KEYS).map(String::as_str).map(read_keys).unwrap_or_default();
+                let heartbeat = Heartbeat {
                     revision: lease.revision(),
                     duration: duration(spec.lease_duration_seconds),
                     keys: Arc::new(keys),
-                    sort: note(SORT).map(String::as_str).unwrap_or_default().into(),
+                    controller_set: annotation(CONTROLLER_SET).map(String::as_str).unwrap_or_default().into(),
                     since: lease.metadata.creation_timestamp.as_ref().map(|time| time.0),
                 };
-                sight.workers.insert(worker, sign);
+                snapshot.workers.insert(worker, heartbeat);
             }
             Some("claim") => {
                 let Some(shard) = self.names.shard(name) else { return };
-                let shards = if matches!(*self.names, Names::Single(_)) { Some(1) } else { sight.shards };
-                let keys = note(SELECTOR).and_then(|keys| keys.parse::<Range>().ok());
+                let shards = if matches!(*self.names, Names::Single(_)) { Some(1) } else { snapshot.shards };
+                let keys = annotation(SELECTOR).and_then(|keys| keys.parse::<Range>().ok());
                 let fits = shards.is_none_or(|shards| keys == Range::of(shard, shards));
                 let record = Record {
                     // No write would pass a lease that covers other keys than its shard's, so the shard is free.
                     holder: if fits { holder } else { Arc::default() },
                     epoch: lease.revision(),
                     since: spec.acquire_time.map(|time| time.0),
-                    keys: note(KEYS).and_then(|keys| keys.parse().ok()).unwrap_or_default(),
+                    keys: annotation(KEYS).and_then(|keys| keys.parse().ok()).unwrap_or_default(),
                     moves: spec.lease_transitions.unwrap_or_default(),
                 };
-                sight.claims.insert(shard, record);
+                snapshot.claims.insert(shard, record);
             }
             Some("shards") if name == self.names.group() => {
-                let shards = note(SHARDS).and_then(|shards| shards.parse::<u32>().ok());
-                sight.shards = shards.filter(|shards| (1..=MOST_SHARDS).contains(shards));
+                let shards = annotation(SHARDS).and_then(|shards| shards.parse::<u32>().ok());
+                snapshot.shards = shards.filter(|shards| (1..=MAX_SHARDS).contains(shards));
             }
             _ => {}
         }
@@ -179,34 +187,37 @@ impl Leases {
 }
 
 impl Records for Leases {
-    async fn look(&self) -> Result<GroupSnapshot, Error> {
+    async fn list(&self) -> Result<GroupSnapshot, Error> {
         let selection = ListParams::default().labels(format!("{GROUP}={}", self.group));
         let leases = self.api.list(&selection).await?;
-        let mut sight = GroupSnapshot::default();
+        let mut snapshot = GroupSnapshot::default();
         let is_claim = |lease: &&Lease| self.names.shard(name(lease)).is_some();
         let (claims, others): (Vec<&Lease>, Vec<&Lease>) = leases.items.iter().partition(is_claim);
-        others.into_iter().chain(claims).for_each(|lease| self.read(lease, &mut sight));
-        Ok(sight)
+        others.into_iter().chain(claims).for_each(|lease| self.read(lease, &mut snapshot));
+        Ok(snapshot)
     }
 
-    async fn divide(&self, shards: u32) -> Result<(), Error> {
-        let notes = BTreeMap::from([(SHARDS.to_owned(), shards.to_string())]);
-        let lease = self.lease(self.names.group().to_owned(), "shards", 0, notes, LeaseSpec::default());
+    async fn set_shard_count(&self, shards: u32) -> Result<(), Error> {
+        let annotations = BTreeMap::from([(SHARDS.to_owned(), shards.to_string())]);
+        let lease = self.lease(self.names.group().to_owned(), "shards", 0, annotations, LeaseSpec::default());
         self.write(&lease).await.map(drop)
     }
 
-    async fn live(&self, worker: &Arc<str>, before: i64, keys: &Arc<Keys>) -> Result<i64, Error> {
-        let notes = BTreeMap::from([(KEYS.to_owned(), write_keys(keys)), (SORT.to_owned(), self.sort.to_string())]);
+    async fn renew(&self, worker: &Arc<str>, before: i64, keys: &Arc<Keys>) -> Result<i64, Error> {
+        let annotations = BTreeMap::from([
+            (KEYS.to_owned(), write_keys(keys)),
+            (CONTROLLER_SET.to_owned(), self.controller_set.to_string()),
+        ]);
         let spec = LeaseSpec {
             holder_identity: Some(worker.to_string()),
             lease_duration_seconds: Some(seconds(self.duration)),
             renew_time: Some(MicroTime(self.clock.now())),
             ..LeaseSpec::default()
         };
-        self.write(&self.lease(worker_lease(worker), "worker", before, notes, spec)).await
+        self.write(&self.lease(worker_lease(worker), "worker", before, annotations, spec)).await
     }
 
-    async fn bury(&self, worker: &Arc<str>, revision: i64) -> Result<(), Error> {
+    async fn delete_worker(&self, worker: &Arc<str>, revision: i64) -> Result<(), Error> {
         let resource_version = (revision > 0).then(|| revision.to_string());
         let preconditions = Some(Preconditions { uid: None, resource_version });
         let params = DeleteParams { preconditions, ..DeleteParams::default() };

@@ -26,10 +26,10 @@
 mod actor;
 mod balance;
 mod election;
+mod expiry;
 pub(crate) mod holdings;
 mod leases;
 mod manager;
-mod observe;
 mod overview;
 mod protocol;
 mod record;
@@ -65,9 +65,9 @@ pub struct ShardLease {
     names: Arc<Names>,
     identity: Arc<str>,
     state: watch::Receiver<Arc<Holdings>>,
-    overview: watch::Receiver<Arc<overview::Picture>>,
+    overview: watch::Receiver<Arc<overview::Observation>>,
     keys: watch::Sender<Arc<record::Keys>>,
-    doubts: Arc<Notify>,
+    fenced_off: Arc<Notify>,
     /// `None` if a test controls the holdings.
     actor: Option<Address<LeaseActor>>,
 }
@@ -82,8 +82,8 @@ impl ShardLease {
     pub fn start(client: &Client, settings: Settings, tasks: &Tasks) -> Self {
         let identity: Arc<str> = format!("{}_{}", settings.host, Uuid::new_v4()).into();
         let shards = if client.fences() { settings.shards } else { 1 };
-        let (claim, shared) = Self::new(&settings.names, identity.clone(), shards, tasks.token());
-        let (client, names) = (client.clone(), claim.names.clone());
+        let (lease, shared) = Self::new(&settings.names, identity.clone(), shards, tasks.token());
+        let (client, names) = (client.clone(), lease.names.clone());
         let create = move |shared, restarted| -> Box<dyn Protocol> {
             if !client.fences() {
                 return Box::new(Election::new(&client, settings.clone(), identity.clone(), shared));
@@ -92,37 +92,43 @@ impl ShardLease {
             let manager = LeaseManager::new(records, &settings, identity.clone(), shared);
             Box::new(if restarted { manager.restarted() } else { manager })
         };
-        let actor = LeaseActor::spawn(claim.names.group(), shared, create);
+        let actor = LeaseActor::spawn(lease.names.group(), shared, create);
         // Shutdown waits until the actor has released the shards, so that the next worker need not wait for an expiry.
         let guard = StopOnDrop(actor.clone());
         tasks.spawn_to_end("claim", async move { guard.stopped().await });
-        Self { actor: Some(actor), ..claim }
+        Self { actor: Some(actor), ..lease }
     }
 
     fn new(names: &Names, identity: Arc<str>, shards: u32, shutdown: &CancellationToken) -> (Self, Shared) {
         let (publish, state) = watch::channel(Arc::new(Holdings::new(shards, [])));
-        let (show, overview) = watch::channel(Arc::default());
-        let (keys, told) = watch::channel(Arc::default());
-        let doubts = Arc::new(Notify::new());
-        let claim = Self {
+        let (publish_overview, overview) = watch::channel(Arc::default());
+        let (keys, key_counts) = watch::channel(Arc::default());
+        let fenced_off = Arc::new(Notify::new());
+        let lease = Self {
             names: Arc::new(names.clone()),
             identity,
             state,
             overview,
             keys,
-            doubts: doubts.clone(),
+            fenced_off: fenced_off.clone(),
             actor: None,
         };
-        let shared = Shared { state: publish, overview: show, keys: told, doubts, shutdown: shutdown.clone() };
-        (claim, shared)
+        let shared = Shared {
+            state: publish,
+            overview: publish_overview,
+            keys: key_counts,
+            fenced_off,
+            shutdown: shutdown.clone(),
+        };
+        (lease, shared)
     }
 
     /// A lease whose holdings the caller controls, for tests. Its records are named `trireme-test-SHARD`.
     #[must_use]
     pub fn holding(state: watch::Receiver<Arc<Holdings>>) -> Self {
         let names = Names::Shards("trireme-test".to_owned());
-        let (claim, _) = Self::new(&names, "test".into(), 1, &CancellationToken::new());
-        Self { state, ..claim }
+        let (lease, _) = Self::new(&names, "test".into(), 1, &CancellationToken::new());
+        Self { state, ..lease }
     }
 
     /// This worker's identity.
@@ -143,18 +149,18 @@ impl ShardLease {
         self.state.clone()
     }
 
-    /// Starts an operation on `place`, or returns `None` if its shard is not held.
+    /// Starts an operation on `partition_key`, or returns `None` if its shard is not held.
     #[must_use]
-    pub fn enter(&self, place: &str) -> Option<Hold> {
-        Hold::enter(&self.names, &self.state, place)
+    pub fn enter(&self, partition_key: &str) -> Option<Hold> {
+        Hold::enter(&self.names, &self.state, partition_key)
     }
 
-    /// Waits until work at `place` may begin.
-    pub async fn entered(&self, place: &str) -> Hold {
+    /// Waits until work at `partition_key` may begin.
+    pub async fn entered(&self, partition_key: &str) -> Hold {
         let mut state = self.state.clone();
         loop {
             state.mark_unchanged();
-            if let Some(hold) = self.enter(place) {
+            if let Some(hold) = self.enter(partition_key) {
                 return hold;
             }
             if state.changed().await.is_err() {
@@ -167,7 +173,7 @@ impl ShardLease {
     /// A write was fenced off: read the records again at once.
     pub fn doubt(&self) {
         metrics::counter!("trireme_claims_refused_total", "claims" => self.names.group().to_owned()).increment(1);
-        self.doubts.notify_one();
+        self.fenced_off.notify_one();
     }
 
     /// Reports the key counts of held shards, by which workers balance. Pass only shards that were counted in full; the
@@ -179,8 +185,8 @@ impl ShardLease {
     /// The assignment of shards, as last read.
     #[must_use]
     pub fn overview(&self) -> Overview {
-        let picture = self.overview.borrow().clone();
-        picture.overview(self.names.group(), &self.identity)
+        let observation = self.overview.borrow().clone();
+        observation.overview(self.names.group(), &self.identity)
     }
 
     /// Makes the lease's actor panic, and waits until it has been restarted. Tests of recovery use this.

@@ -11,11 +11,11 @@ use super::record::GroupSnapshot;
 
 /// The result of a worker's last read.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Picture {
+pub(super) struct Observation {
     pub(super) shards: u32,
-    pub(super) sight: Arc<GroupSnapshot>,
+    pub(super) snapshot: Arc<GroupSnapshot>,
     /// When each worker's Lease was first seen in its current version.
-    pub(super) heard: BTreeMap<Arc<str>, Instant>,
+    pub(super) last_renewed: BTreeMap<Arc<str>, Instant>,
 }
 
 /// A group of shard leases, as one of its workers sees it.
@@ -62,29 +62,32 @@ pub struct WorkerOverview {
     pub keys: u64,
 }
 
-impl Picture {
+impl Observation {
     pub(super) fn overview(&self, group: &str, identity: &Arc<str>) -> Overview {
         let shard = |shard: u32| {
-            let record = self.sight.claims.get(&shard);
+            let record = self.snapshot.claims.get(&shard);
             ShardOverview {
                 shard,
-                holder: self.sight.holder(shard).cloned(),
+                holder: self.snapshot.holder(shard).cloned(),
                 since: record.and_then(|record| record.since),
                 epoch: record.map_or(0, |record| record.epoch),
-                keys: self.sight.keys(shard),
+                keys: self.snapshot.keys(shard),
             }
         };
         let shards: Vec<ShardOverview> = (0..self.shards).map(shard).collect();
         let worker = |worker: &Arc<str>| {
-            let its = || shards.iter().filter(|shard| shard.holder.as_ref() == Some(worker));
+            let held_shards = || shards.iter().filter(|shard| shard.holder.as_ref() == Some(worker));
             WorkerOverview {
                 identity: worker.clone(),
-                silent_seconds: self.heard.get(worker).map_or(0.0, |heard| heard.elapsed().as_secs_f64()),
-                shards: its().count(),
-                keys: its().map(|shard| shard.keys).sum(),
+                silent_seconds: self
+                    .last_renewed
+                    .get(worker)
+                    .map_or(0.0, |last_renewed| last_renewed.elapsed().as_secs_f64()),
+                shards: held_shards().count(),
+                keys: held_shards().map(|shard| shard.keys).sum(),
             }
         };
-        let workers = self.sight.workers.keys().map(worker).collect();
+        let workers = self.snapshot.workers.keys().map(worker).collect();
         Overview { group: group.to_owned(), identity: identity.clone(), shards, workers }
     }
 }

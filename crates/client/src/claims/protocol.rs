@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::holdings::Holdings;
-use super::overview::Picture;
+use super::overview::Observation;
 use super::record::Keys;
 
 /// A way to acquire, renew and release leases.
@@ -39,10 +39,10 @@ pub(super) enum Trigger {
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) state: watch::Sender<Arc<Holdings>>,
-    pub(super) overview: watch::Sender<Arc<Picture>>,
+    pub(super) overview: watch::Sender<Arc<Observation>>,
     pub(super) keys: watch::Receiver<Arc<Keys>>,
     /// Notified when a write was fenced off.
-    pub(super) doubts: Arc<Notify>,
+    pub(super) fenced_off: Arc<Notify>,
     pub(super) shutdown: CancellationToken,
 }
 
@@ -53,13 +53,13 @@ impl Shared {
         next_poll: Instant,
         drained: impl Future<Output = ()> + Send + 'static,
     ) -> BoxFuture<'static, Trigger> {
-        let (shutdown, doubts) = (self.shutdown.clone(), self.doubts.clone());
+        let (shutdown, fenced_off) = (self.shutdown.clone(), self.fenced_off.clone());
         async move {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => Trigger::Shutdown,
                 () = drained => Trigger::Drained,
-                () = doubts.notified() => Trigger::Poll,
+                () = fenced_off.notified() => Trigger::Poll,
                 () = tokio::time::sleep_until(next_poll) => Trigger::Poll,
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use super::settings::ALONE;
+use super::settings::UNSHARED;
 use crate::error::Error;
 
 /// How many keys there are, by shard.
@@ -32,19 +32,19 @@ impl GroupSnapshot {
     }
 
     /// An incompatible worker that started before this one. `own` is whether this one has a Lease.
-    pub(super) fn senior(&self, identity: &Arc<str>, sort: &str, own: bool) -> Option<&Arc<str>> {
-        let age = |worker: &Arc<str>| self.workers.get(worker).map(|sign| (sign.since, worker.clone()));
+    pub(super) fn older_incompatible(&self, identity: &Arc<str>, controller_set: &str, own: bool) -> Option<&Arc<str>> {
+        let age = |worker: &Arc<str>| self.workers.get(worker).map(|heartbeat| (heartbeat.since, worker.clone()));
         let mine = age(identity).filter(|_| own);
-        let shares = |other: &Heartbeat| *other.sort == *sort && sort != ALONE;
-        let others = self.workers.iter().filter(|(worker, sign)| *worker != identity && !shares(sign));
+        let shares = |other: &Heartbeat| *other.controller_set == *controller_set && controller_set != UNSHARED;
+        let others = self.workers.iter().filter(|(worker, heartbeat)| *worker != identity && !shares(heartbeat));
         others.map(|(worker, _)| worker).find(|worker| mine.is_none() || age(worker) < mine)
     }
 
     /// A shard's key count, from its holder or else from its last move.
     pub(super) fn keys(&self, shard: u32) -> u64 {
         let Some(record) = self.claims.get(&shard) else { return 0 };
-        let told = self.workers.get(&record.holder).and_then(|worker| worker.keys.get(&shard));
-        told.copied().unwrap_or(record.keys)
+        let reported = self.workers.get(&record.holder).and_then(|worker| worker.keys.get(&shard));
+        reported.copied().unwrap_or(record.keys)
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) struct Heartbeat {
     /// How many keys it counts in the shards that it has.
     pub(super) keys: Arc<Keys>,
     /// Its set of controllers ([`super::Settings::doing`]).
-    pub(super) sort: Arc<str>,
+    pub(super) controller_set: Arc<str>,
     /// When its Lease was created.
     pub(super) since: Option<Timestamp>,
 }
@@ -98,14 +98,18 @@ pub(super) struct Move {
 /// Stores the records. After an error the outcome of a write is unknown until the next read.
 pub(super) trait Records: Send + Sync + 'static {
     /// Reads all records linearizably.
-    fn look(&self) -> impl Future<Output = Result<GroupSnapshot, Error>> + Send;
+    fn list(&self) -> impl Future<Output = Result<GroupSnapshot, Error>> + Send;
     /// Fixes the group's shard count permanently.
-    fn divide(&self, shards: u32) -> impl Future<Output = Result<(), Error>> + Send;
+    fn set_shard_count(&self, shards: u32) -> impl Future<Output = Result<(), Error>> + Send;
     /// Renews the Lease of revision `before`, or creates it for 0. Returns the new revision.
-    fn live(&self, worker: &Arc<str>, before: i64, keys: &Arc<Keys>)
-    -> impl Future<Output = Result<i64, Error>> + Send;
+    fn renew(
+        &self,
+        worker: &Arc<str>,
+        before: i64,
+        keys: &Arc<Keys>,
+    ) -> impl Future<Output = Result<i64, Error>> + Send;
     /// Deletes a worker's Lease if it has this revision, or unconditionally for 0.
-    fn bury(&self, worker: &Arc<str>, revision: i64) -> impl Future<Output = Result<(), Error>> + Send;
+    fn delete_worker(&self, worker: &Arc<str>, revision: i64) -> impl Future<Output = Result<(), Error>> + Send;
     /// Writes a shard's new holder, and returns the new epoch.
     fn assign(&self, to: &Move) -> impl Future<Output = Result<i64, Error>> + Send;
 }
@@ -115,22 +119,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_does_something_else_waits_for_those_before() {
-        let sign = |sort: &str, second| {
+    fn an_incompatible_worker_waits_for_older_ones() {
+        let heartbeat = |controller_set: &str, second| {
             let since = Timestamp::from_second(second).ok();
-            Heartbeat { sort: sort.into(), since, ..Heartbeat::default() }
+            Heartbeat { controller_set: controller_set.into(), since, ..Heartbeat::default() }
         };
-        let workers = [("a", sign("all", 1)), ("b", sign("some", 2)), ("c", sign("all", 2)), ("d", sign("some", 3))];
-        let sight = GroupSnapshot {
-            workers: workers.map(|(worker, sign)| (worker.into(), sign)).into(),
+        let workers = [
+            ("a", heartbeat("all", 1)),
+            ("b", heartbeat("some", 2)),
+            ("c", heartbeat("all", 2)),
+            ("d", heartbeat("some", 3)),
+        ];
+        let snapshot = GroupSnapshot {
+            workers: workers.map(|(worker, heartbeat)| (worker.into(), heartbeat)).into(),
             ..GroupSnapshot::default()
         };
-        let senior = |worker: &str, sort, own| sight.senior(&worker.into(), sort, own).map(|worker| &**worker);
-        assert_eq!(senior("a", "all", true), None);
-        assert_eq!(senior("b", "some", true), Some("a"));
+        let older_incompatible = |worker: &str, controller_set, own| {
+            snapshot.older_incompatible(&worker.into(), controller_set, own).map(|worker| &**worker)
+        };
+        assert_eq!(older_incompatible("a", "all", true), None);
+        assert_eq!(older_incompatible("b", "some", true), Some("a"));
         // It is as old as the incompatible worker, and both must agree on which one yields.
-        assert_eq!((senior("c", "all", true), senior("d", "some", true)), (Some("b"), Some("a")));
-        assert_eq!((senior("new", "all", false), senior("new", "some", false)), (Some("b"), Some("a")));
-        assert_eq!(senior("new", ALONE, false), Some("a"));
+        assert_eq!(
+            (older_incompatible("c", "all", true), older_incompatible("d", "some", true)),
+            (Some("b"), Some("a"))
+        );
+        assert_eq!(
+            (older_incompatible("new", "all", false), older_incompatible("new", "some", false)),
+            (Some("b"), Some("a"))
+        );
+        assert_eq!(older_incompatible("new", UNSHARED, false), Some("a"));
     }
 }

@@ -12,7 +12,7 @@ pub struct Settings {
     /// The shard count, unless the group already has one.
     pub(super) shards: u32,
     /// Only workers with the same value share shards.
-    pub(super) sort: Arc<str>,
+    pub(super) controller_set: Arc<str>,
     /// First part of the worker's identity, usually the host name.
     pub(super) host: String,
     /// The lease duration.
@@ -22,10 +22,10 @@ pub struct Settings {
 }
 
 /// The maximum number of shards.
-pub(super) const MOST_SHARDS: u32 = 4096;
+pub(super) const MAX_SHARDS: u32 = 4096;
 
 /// Marks workers that share with no other.
-pub(super) const ALONE: &str = "alone";
+pub(super) const UNSHARED: &str = "alone";
 
 /// The names of the lease records, which are Leases in kube-system.
 #[derive(Debug, Clone)]
@@ -69,25 +69,32 @@ impl Settings {
     /// ignore `shards`.
     #[must_use]
     pub fn sharded(group: impl Into<String>, shards: u32, host: impl Into<String>) -> Self {
-        Self::new(Names::Shards(group.into()), shards.clamp(1, MOST_SHARDS), host.into())
+        Self::new(Names::Shards(group.into()), shards.clamp(1, MAX_SHARDS), host.into())
     }
 
     fn new(names: Names, shards: u32, host: String) -> Self {
-        Self { names, shards, sort: Arc::default(), host, duration: Duration::from_secs(10), clock: Clock::system() }
+        Self {
+            names,
+            shards,
+            controller_set: Arc::default(),
+            host,
+            duration: Duration::from_secs(10),
+            clock: Clock::system(),
+        }
     }
 
     /// Shares only with workers that pass the same value, since a shard's holder does all the work in it. Other workers
     /// wait until the earlier ones have exited.
     #[must_use]
     pub fn doing(mut self, what: &str) -> Self {
-        self.sort = what.into();
+        self.controller_set = what.into();
         self
     }
 
     /// Disables sharing: one worker holds everything, and the others stand by.
     #[must_use]
     pub fn alone(self) -> Self {
-        self.doing(ALONE)
+        self.doing(UNSHARED)
     }
 
     /// Sets the lease duration.

@@ -23,7 +23,7 @@ use crate::wake::{self, Reacted};
 /// The immutable part of a controller, which its tasks share.
 pub(super) struct Executor {
     pub(super) name: &'static str,
-    pub(super) claim: Option<ShardLease>,
+    pub(super) lease: Option<ShardLease>,
     pub(super) sources: Arc<Sources>,
     pub(super) reconciler: Arc<dyn Reconciler>,
     pub(super) clock: Clock,
@@ -71,9 +71,9 @@ impl Executor {
 
     /// Aborts the reconciliation if its shard lease is lost.
     async fn reconcile_under_lease(&self, job: &Job) -> (Outcome, Vec<Write>) {
-        let Some(claim) = &self.claim else { return self.reconcile(None, job).await };
+        let Some(lease) = &self.lease else { return self.reconcile(None, job).await };
         // If the shard was reacquired, the informers may not have seen the intermediate holder's writes.
-        let hold = claim.enter(job.work.key.place()).filter(|hold| hold.epoch() == job.term.epoch);
+        let hold = lease.enter(job.work.key.place()).filter(|hold| hold.epoch() == job.term.epoch);
         let Some(hold) = hold.map(Arc::new) else { return (Outcome::Abandoned, Vec::new()) };
         tokio::select! {
             biased;
@@ -127,8 +127,8 @@ impl Executor {
         };
         if call.is_claim_lost() {
             tracing::info!(controller, %key, %error, "lost shard lease during a write");
-            if let Some(claim) = &self.claim {
-                claim.doubt();
+            if let Some(lease) = &self.lease {
+                lease.doubt();
             }
         } else if call.is_conflict()
             || call.is_not_found()

@@ -26,7 +26,7 @@ use trireme_service::actor::Address;
 
 use self::dispatcher::Dispatcher;
 use self::executor::Executor;
-use self::source::{FromInformer, Source, Sources, Wakened};
+use self::source::{FromInformer, Source, Sources, TriggerOn};
 use self::triggers::Triggers;
 use crate::claims::ShardLease;
 use crate::clock::Clock;
@@ -44,12 +44,12 @@ pub struct Controller {
     name: &'static str,
     sources: Vec<Box<dyn Source>>,
     queue: WorkQueue<ObjectKey>,
-    claim: Option<ShardLease>,
+    lease: Option<ShardLease>,
     clock: Clock,
     trace_window: Duration,
     resync: Option<Duration>,
     quiet: bool,
-    patience: Option<Duration>,
+    sync_timeout: Option<Duration>,
     always: Vec<ObjectKey>,
 }
 
@@ -61,12 +61,12 @@ impl Controller {
             name,
             sources: Vec::new(),
             queue: WorkQueue::new(),
-            claim: None,
+            lease: None,
             clock: Clock::system(),
             trace_window: Duration::from_secs(600),
             resync: None,
             quiet: false,
-            patience: None,
+            sync_timeout: None,
             always: Vec::new(),
         }
     }
@@ -99,7 +99,7 @@ impl Controller {
         informer: &Informer<K>,
         keys: impl Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync + 'static,
     ) -> Self {
-        self.sources.push(Box::new(FromInformer::new(informer, Wakened::All(Arc::new(keys)))));
+        self.sources.push(Box::new(FromInformer::new(informer, TriggerOn::All(Arc::new(keys)))));
         self
     }
 
@@ -111,22 +111,22 @@ impl Controller {
         informer: &Informer<K>,
         keys: impl Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync + 'static,
     ) -> Self {
-        self.sources.push(Box::new(FromInformer::new(informer, Wakened::ByNews(Arc::new(keys)))));
+        self.sources.push(Box::new(FromInformer::new(informer, TriggerOn::Changes(Arc::new(keys)))));
         self
     }
 
     /// Declares an informer that is only read. It must sync before work begins, and see the controller's writes.
     #[must_use]
     pub fn reads<K: Kept>(mut self, informer: &Informer<K>) -> Self {
-        self.sources.push(Box::new(FromInformer::new(informer, Wakened::None)));
+        self.sources.push(Box::new(FromInformer::new(informer, TriggerOn::None)));
         self
     }
 
     /// Restricts work to the shards of this lease, and fences all writes. A key belongs to its namespace's shard, and a
     /// key without one is taken as a Namespace's name.
     #[must_use]
-    pub fn claim(mut self, claim: &ShardLease) -> Self {
-        self.claim = Some(claim.clone());
+    pub fn claim(mut self, lease: &ShardLease) -> Self {
+        self.lease = Some(lease.clone());
         self
     }
 
@@ -161,8 +161,8 @@ impl Controller {
     /// Sets a timeout for the informers' sync, after which work begins without them. The garbage collector needs this,
     /// since one of its resources may be broken. A late informer's keys are queued when it syncs.
     #[must_use]
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.patience = Some(patience);
+    pub fn patience(mut self, timeout: Duration) -> Self {
+        self.sync_timeout = Some(timeout);
         self
     }
 
@@ -190,11 +190,11 @@ impl Controller {
         workers: usize,
         reconciler: Arc<dyn Reconciler>,
     ) -> (ControllerHandle, impl Future<Output = ()> + Send + use<>) {
-        let Self { name, sources, queue, claim, clock, trace_window, resync, quiet, patience, always } = self;
-        let scope = Scope::of(claim.as_ref());
-        let sources = Arc::new(Sources { controller: name, all: sources, scope, sync_timeout: patience });
+        let Self { name, sources, queue, lease, clock, trace_window, resync, quiet, sync_timeout, always } = self;
+        let scope = Scope::of(lease.as_ref());
+        let sources = Arc::new(Sources { controller: name, all: sources, scope, sync_timeout });
         let stopped = CancellationToken::new();
-        let executor = Executor { name, claim, sources: sources.clone(), reconciler, clock, trace_window, quiet };
+        let executor = Executor { name, lease, sources: sources.clone(), reconciler, clock, trace_window, quiet };
         let dispatcher = Dispatcher::spawn(executor, workers.max(1), stopped.clone());
         let triggers = Triggers { sources, dispatcher: dispatcher.clone(), external: queue, always, resync };
         let guards = (stopped.drop_guard(), StopOnDrop(dispatcher.clone()));

@@ -35,7 +35,7 @@ pub(super) struct Sources {
 impl Sources {
     /// Waits until all have reached the shard's epoch, or the sync timeout has passed.
     pub(super) async fn synced(&self, (shard, epoch): Shard) -> Shard {
-        let synced = join_all(self.all.iter().map(|source| source.fresh(&self.scope, shard, epoch)));
+        let synced = join_all(self.all.iter().map(|source| source.caught_up(&self.scope, shard, epoch)));
         if !self.within_sync_timeout(synced).await {
             let controller = self.controller;
             tracing::warn!(controller, "some informers did not sync in time; continuing without them");
@@ -51,7 +51,7 @@ impl Sources {
     /// Waits until all that can see these writes have seen them.
     pub(super) async fn observed(&self, writes: &[Write]) {
         for write in writes {
-            join_all(self.all.iter().map(|source| source.saw(write))).await;
+            join_all(self.all.iter().map(|source| source.observed(write))).await;
         }
     }
 
@@ -91,65 +91,69 @@ pub(super) trait Source: Send + Sync {
     /// The keys of all changes from now on. `missed` is notified if some had to be dropped.
     fn listen(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch>;
     /// Adds the keys of all objects in the selected shards, with each object's cause.
-    fn each(&self, scope: &Scope, is_meant: &dyn Fn(&ObjectKey) -> bool, batch: &mut Batch);
+    fn each(&self, scope: &Scope, is_selected: &dyn Fn(&ObjectKey) -> bool, batch: &mut Batch);
     /// Waits until it has seen everything written before a shard was acquired.
-    fn fresh<'a>(&'a self, scope: &'a Scope, shard: u32, epoch: i64) -> Wait<'a>;
+    fn caught_up<'a>(&'a self, scope: &'a Scope, shard: u32, epoch: i64) -> Wait<'a>;
     /// Waits for everything written before the call.
     fn refreshed(&self) -> Wait<'_>;
     /// Waits until it has seen a write, if it can see it.
-    fn saw<'a>(&'a self, write: &'a Write) -> Wait<'a>;
+    fn observed<'a>(&'a self, write: &'a Write) -> Wait<'a>;
 }
 
 /// Which changes of an informer queue keys.
-pub(super) enum Wakened<K> {
+pub(super) enum TriggerOn<K> {
     /// None: it is only read.
     None,
     /// Changes, and the existing objects when work begins.
     All(Keys<K>),
     /// Only changes.
-    ByNews(Keys<K>),
+    Changes(Keys<K>),
 }
 
 pub(super) struct FromInformer<K> {
     informer: Informer<K>,
-    wakened: Wakened<K>,
+    trigger_on: TriggerOn<K>,
 }
 
 impl<K: Kept> FromInformer<K> {
-    pub(super) fn new(informer: &Informer<K>, wakened: Wakened<K>) -> Self {
-        Self { informer: informer.clone(), wakened }
+    pub(super) fn new(informer: &Informer<K>, trigger_on: TriggerOn<K>) -> Self {
+        Self { informer: informer.clone(), trigger_on }
     }
 }
 
 impl<K: Kept> Source for FromInformer<K> {
     fn listen(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch> {
-        let (Wakened::All(keys) | Wakened::ByNews(keys)) = &self.wakened else { return stream::empty().boxed() };
+        let (TriggerOn::All(keys) | TriggerOn::Changes(keys)) = &self.trigger_on else {
+            return stream::empty().boxed();
+        };
         let keys = keys.clone();
-        let batches = self.informer.news(missed).into_stream().ready_chunks(EVENTS_PER_BATCH).map(move |events| {
-            let mut batch = Batch::default();
-            for event in events {
-                keys(&event.change).into_iter().for_each(|key| batch.add(key, event.cause.into()));
-            }
-            batch
-        });
+        let batches = self.informer.subscribe_to_changes(missed).into_stream().ready_chunks(EVENTS_PER_BATCH).map(
+            move |events| {
+                let mut batch = Batch::default();
+                for event in events {
+                    keys(&event.change).into_iter().for_each(|key| batch.add(key, event.cause.into()));
+                }
+                batch
+            },
+        );
         batches.boxed()
     }
 
-    fn each(&self, scope: &Scope, is_meant: &dyn Fn(&ObjectKey) -> bool, batch: &mut Batch) {
-        let Wakened::All(keys) = &self.wakened else { return };
+    fn each(&self, scope: &Scope, is_selected: &dyn Fn(&ObjectKey) -> bool, batch: &mut Batch) {
+        let TriggerOn::All(keys) = &self.trigger_on else { return };
         // An object in a shard queues keys of that shard.
-        let is_parted = self.informer.is_within(scope);
+        let is_sharded = self.informer.is_within(scope);
         self.informer.store().each(|at, entry| {
-            if is_parted && !is_meant(at) {
+            if is_sharded && !is_selected(at) {
                 return;
             }
             let keys = keys(&Change::Added(entry.object.clone()));
             let cause = entry.cause.over(Hop::Informer);
-            keys.into_iter().filter(|key| is_meant(key)).for_each(|key| batch.add(key, cause.into()));
+            keys.into_iter().filter(|key| is_selected(key)).for_each(|key| batch.add(key, cause.into()));
         });
     }
 
-    fn fresh<'a>(&'a self, scope: &'a Scope, shard: u32, epoch: i64) -> Wait<'a> {
+    fn caught_up<'a>(&'a self, scope: &'a Scope, shard: u32, epoch: i64) -> Wait<'a> {
         Box::pin(async move {
             if self.informer.is_within(scope) {
                 return self.informer.covers(shard, epoch).await;
@@ -165,10 +169,10 @@ impl<K: Kept> Source for FromInformer<K> {
         })
     }
 
-    fn saw<'a>(&'a self, write: &'a Write) -> Wait<'a> {
-        let follows = self.informer.resource();
-        let is_seen = follows.group == write.resource.group
-            && follows.plural == write.resource.plural
+    fn observed<'a>(&'a self, write: &'a Write) -> Wait<'a> {
+        let watched = self.informer.resource();
+        let is_seen = watched.group == write.resource.group
+            && watched.plural == write.resource.plural
             && self.informer.looks_at(write.key.place());
         if !is_seen {
             return Box::pin(std::future::ready(()));

@@ -74,7 +74,7 @@ impl Triggers {
         let terms = self.send(BeginTerms(shards)).await;
         for term in terms.iter().filter(|_| self.sources.sync_timeout.is_some()) {
             for (index, source) in self.sources.all.iter().enumerate() {
-                if source.fresh(&self.sources.scope, term.shard, term.epoch).now_or_never().is_none() {
+                if source.caught_up(&self.sources.scope, term.shard, term.epoch).now_or_never().is_none() {
                     tasks.spawn(self.clone().follow_late_source(index, term.clone(), held.clone()));
                 }
             }
@@ -89,7 +89,7 @@ impl Triggers {
     /// Queues the keys of a source that had not synced when the term began, once it has.
     async fn follow_late_source(self: Arc<Self>, index: usize, term: Term, held: Arc<Holdings>) {
         let (source, scope) = (&self.sources.all[index], &self.sources.scope);
-        if term.ended.run_until_cancelled(source.fresh(scope, term.shard, term.epoch)).await.is_some() {
+        if term.ended.run_until_cancelled(source.caught_up(scope, term.shard, term.epoch)).await.is_some() {
             let mut batch = Batch::default();
             source.each(scope, &|key| held.shard_of(key.place()) == term.shard, &mut batch);
             self.enqueue(batch.work).await;

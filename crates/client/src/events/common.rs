@@ -15,12 +15,12 @@ use crate::object::Known;
 /// The annotation with an event's trace ID, if that is enabled.
 const TRACE_ID: &str = "trireme.dev/trace-id";
 /// The queue's capacity. Further events are dropped.
-pub(super) const WAITING: usize = 1000;
+pub(super) const QUEUE_CAPACITY: usize = 1000;
 /// How long an event that the server rejects may block the queue. The fault is probably its own, and the next may
 /// succeed.
-const FAILING: Duration = Duration::from_secs(5);
+const SERVER_ERROR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to retry while the server is unreachable: upstream's twelve attempts, ten seconds apart.
-const AWAY: Duration = Duration::from_secs(120);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,28 +81,31 @@ pub(super) fn dropped() {
 }
 
 /// The attempts to write one event.
-pub(super) struct Tries {
-    began: Instant,
+pub(super) struct Retries {
+    started: Instant,
     wait: Backoff,
     pub(super) tried: u32,
 }
 
-impl Tries {
+impl Retries {
     pub(super) fn begin() -> Self {
         let wait = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-        Self { began: Instant::now(), wait, tried: 0 }
+        Self { started: Instant::now(), wait, tried: 0 }
     }
 
     /// Limits one attempt, so that an unresponsive server blocks no longer than a failing one.
     pub(super) async fn limit<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        tokio::time::timeout(FAILING, call).await.unwrap_or_else(|_| Err(Error::disconnected("request timed out")))
+        tokio::time::timeout(SERVER_ERROR_TIMEOUT, call)
+            .await
+            .unwrap_or_else(|_| Err(Error::disconnected("request timed out")))
     }
 
     /// Waits before the next attempt. Returns false if the event is dropped instead.
-    pub(super) async fn again(&mut self, error: &Error, reason: &str) -> bool {
+    pub(super) async fn wait_for_retry(&mut self, error: &Error, reason: &str) -> bool {
         self.tried += 1;
-        let (patience, wait) = (if error.status().is_some() { FAILING } else { AWAY }, self.wait.wait());
-        if self.began.elapsed() + wait > patience {
+        let (timeout, wait) =
+            (if error.status().is_some() { SERVER_ERROR_TIMEOUT } else { UNREACHABLE_TIMEOUT }, self.wait.wait());
+        if self.started.elapsed() + wait > timeout {
             tracing::info!(%error, reason, tried = self.tried, "dropped an event");
             dropped();
             return false;
@@ -113,7 +116,7 @@ impl Tries {
 }
 
 /// Logs a rejection, except by a terminating namespace, which is expected.
-pub(super) fn tell_refusal(error: &Error, reason: &str) {
+pub(super) fn log_rejection(error: &Error, reason: &str) {
     if !error.is_namespace_terminating() && !error.is_not_found() {
         tracing::info!(%error, reason, "the API server rejected an event");
     }
@@ -126,23 +129,23 @@ mod tests {
     use super::*;
 
     async fn given_up_after(error: impl Fn() -> Error) -> Duration {
-        let begun = Instant::now();
-        let mut tries = Tries::begin();
-        while tries.again(&error(), "Reason").await {}
-        begun.elapsed()
+        let started = Instant::now();
+        let mut retries = Retries::begin();
+        while retries.wait_for_retry(&error(), "Reason").await {}
+        started.elapsed()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_event_that_fails_holds_nobody_up_for_long() {
+    async fn retries_are_bounded() {
         let failing = given_up_after(|| Status::internal("no").into()).await;
-        assert!(failing <= FAILING && failing > FAILING / 4, "{failing:?}");
-        let away = given_up_after(|| Error::disconnected("gone")).await;
+        assert!(failing <= SERVER_ERROR_TIMEOUT && failing > SERVER_ERROR_TIMEOUT / 4, "{failing:?}");
+        let unreachable = given_up_after(|| Error::disconnected("gone")).await;
         assert!(
-            away <= AWAY && away > AWAY - Duration::from_secs(20),
-            "a restart of the server is waited for: {away:?}"
+            unreachable <= UNREACHABLE_TIMEOUT && unreachable > UNREACHABLE_TIMEOUT - Duration::from_secs(20),
+            "a restart of the server is waited for: {unreachable:?}"
         );
-        let tries = Tries::begin();
-        let silent = tries.limit(std::future::pending::<Result<(), Error>>());
-        assert!(silent.await.unwrap_err().is_outcome_unknown());
+        let retries = Retries::begin();
+        let hanging = retries.limit(std::future::pending::<Result<(), Error>>());
+        assert!(hanging.await.unwrap_err().is_outcome_unknown());
     }
 }

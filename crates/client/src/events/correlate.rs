@@ -10,13 +10,13 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use crate::limit::{self, Bucket};
 
 /// From this many similar events (same object, type and reason) within the interval, they are aggregated.
-const SIMILAR: usize = 10;
-const SIMILAR_SECONDS: i64 = 600;
+const AGGREGATE_THRESHOLD: usize = 10;
+const AGGREGATE_INTERVAL_SECONDS: i64 = 600;
 /// The burst of events per object. One more is allowed every five minutes.
 const BURST: u32 = 25;
 const REFILL: Duration = Duration::from_secs(300);
 /// The size of the caches.
-const REMEMBERED: usize = 4096;
+const CACHE_SIZE: usize = 4096;
 
 /// How an event is to be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) struct Correlation {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Key {
     object: String,
-    what: String,
+    reason: String,
 }
 
 pub(super) fn key(object: &ObjectReference, kind: &str, reason: &str) -> Key {
@@ -50,7 +50,7 @@ pub(super) fn key(object: &ObjectReference, kind: &str, reason: &str) -> Key {
             kind.to_owned(),
         ]
         .join("\n"),
-        what: reason.to_owned(),
+        reason: reason.to_owned(),
     }
 }
 
@@ -78,22 +78,22 @@ pub(super) struct Correlator {
 
 impl Correlator {
     /// Correlates an event. Returns `None` if it is dropped.
-    pub(super) fn tell(&mut self, key: &Key, text: &str, now: Timestamp) -> Option<Correlation> {
+    pub(super) fn correlate(&mut self, key: &Key, text: &str, now: Timestamp) -> Option<Correlation> {
         self.bound();
         let similar = self
             .similar
             .entry(key.clone())
             .and_modify(|s| {
-                if now.as_second() - s.last.as_second() > SIMILAR_SECONDS {
+                if now.as_second() - s.last.as_second() > AGGREGATE_INTERVAL_SECONDS {
                     s.texts.clear();
                 }
                 s.last = now;
             })
             .or_insert_with(|| Similar { texts: Vec::new(), last: now });
-        if !similar.texts.iter().any(|t| t == text) && similar.texts.len() < SIMILAR {
+        if !similar.texts.iter().any(|t| t == text) && similar.texts.len() < AGGREGATE_THRESHOLD {
             similar.texts.push(text.to_owned());
         }
-        let merged = similar.texts.len() >= SIMILAR;
+        let merged = similar.texts.len() >= AGGREGATE_THRESHOLD;
         let (text, counted_as) = if merged {
             (format!("(combined from similar events): {text}"), String::new())
         } else {
@@ -112,8 +112,8 @@ impl Correlator {
     }
 
     /// Records the name of the Event that was written.
-    pub(super) fn written(&mut self, key: &Key, told: &Correlation, name: String) {
-        self.counted.insert((key.clone(), told.counted_as.clone()), Counted { name, count: told.count });
+    pub(super) fn written(&mut self, key: &Key, correlation: &Correlation, name: String) {
+        self.counted.insert((key.clone(), correlation.counted_as.clone()), Counted { name, count: correlation.count });
     }
 
     fn take_token(&mut self, object: &str, now: Timestamp) -> bool {
@@ -126,13 +126,13 @@ impl Correlator {
 
     /// The caches are only an optimization, so they are cleared when full.
     fn bound(&mut self) {
-        if self.similar.len() > REMEMBERED {
+        if self.similar.len() > CACHE_SIZE {
             self.similar.clear();
         }
-        if self.counted.len() > REMEMBERED {
+        if self.counted.len() > CACHE_SIZE {
             self.counted.clear();
         }
-        if self.buckets.len() > REMEMBERED {
+        if self.buckets.len() > CACHE_SIZE {
             self.buckets.clear();
         }
     }
@@ -152,35 +152,35 @@ mod tests {
     }
 
     #[test]
-    fn the_same_is_counted() {
+    fn identical_events_are_counted() {
         let mut correlator = Correlator::default();
-        let first = correlator.tell(&pod(), "x", at(0)).unwrap();
+        let first = correlator.correlate(&pod(), "x", at(0)).unwrap();
         assert_eq!((first.name.as_deref(), first.count), (None, 1));
         correlator.written(&pod(), &first, "a.1".into());
-        let second = correlator.tell(&pod(), "x", at(1)).unwrap();
+        let second = correlator.correlate(&pod(), "x", at(1)).unwrap();
         assert_eq!((second.name.as_deref(), second.count), (Some("a.1"), 2));
     }
 
     #[test]
-    fn many_similar_ones_become_one() {
+    fn similar_events_are_aggregated() {
         let mut correlator = Correlator::default();
         for i in 0..9 {
-            assert_eq!(correlator.tell(&pod(), &format!("x{i}"), at(i)).unwrap().text, format!("x{i}"));
+            assert_eq!(correlator.correlate(&pod(), &format!("x{i}"), at(i)).unwrap().text, format!("x{i}"));
         }
-        let merged = correlator.tell(&pod(), "x9", at(9)).unwrap();
+        let merged = correlator.correlate(&pod(), "x9", at(9)).unwrap();
         assert_eq!(merged.text, "(combined from similar events): x9");
         correlator.written(&pod(), &merged, "a.9".into());
-        let again = correlator.tell(&pod(), "x10", at(10)).unwrap();
-        assert_eq!((again.name.as_deref(), again.count), (Some("a.9"), 2));
-        assert_eq!(correlator.tell(&pod(), "y", at(2000)).unwrap().text, "y");
+        let next = correlator.correlate(&pod(), "x10", at(10)).unwrap();
+        assert_eq!((next.name.as_deref(), next.count), (Some("a.9"), 2));
+        assert_eq!(correlator.correlate(&pod(), "y", at(2000)).unwrap().text, "y");
     }
 
     #[test]
-    fn without_end_is_told_less() {
+    fn events_are_rate_limited() {
         let mut correlator = Correlator::default();
-        let told = (0..100).filter(|_| correlator.tell(&pod(), "x", at(0)).is_some()).count();
-        assert_eq!(told, 25);
-        assert!(correlator.tell(&pod(), "x", at(301)).is_some());
-        assert!(correlator.tell(&pod(), "x", at(302)).is_none());
+        let allowed = (0..100).filter(|_| correlator.correlate(&pod(), "x", at(0)).is_some()).count();
+        assert_eq!(allowed, 25);
+        assert!(correlator.correlate(&pod(), "x", at(301)).is_some());
+        assert!(correlator.correlate(&pod(), "x", at(302)).is_none());
     }
 }

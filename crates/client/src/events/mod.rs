@@ -26,7 +26,7 @@ use crate::tasks::Tasks;
 pub use common::{EventType, reference};
 pub use series::SeriesRecorder;
 
-use common::{Tries, WAITING, annotations, dropped, namespace_of, span_of, tell_refusal};
+use common::{QUEUE_CAPACITY, Retries, annotations, dropped, log_rejection, namespace_of, span_of};
 use correlate::{Correlation, Correlator};
 
 #[derive(Debug)]
@@ -36,8 +36,8 @@ struct Message {
     reason: String,
     text: String,
     time: Timestamp,
-    /// See [`name::moment`].
-    moment: i64,
+    /// See [`name::unique_nanos`].
+    unique_nanos: i64,
     span: Option<TraceParent>,
 }
 
@@ -52,7 +52,7 @@ impl EventRecorder {
     /// A recorder of `component` ("deployment-controller") on `host` (empty for what has no node).
     #[must_use]
     pub fn new(client: &Client, component: &str, host: &str, clock: &Clock, tasks: &Tasks) -> Self {
-        let (send, receive) = mpsc::channel(WAITING);
+        let (send, receive) = mpsc::channel(QUEUE_CAPACITY);
         let writer = Writer {
             client: client.clone(),
             source: EventSource {
@@ -78,7 +78,7 @@ impl EventRecorder {
             reason: reason.to_owned(),
             text: text.into(),
             time: self.clock.now_seconds(),
-            moment: name::moment(self.clock.now()),
+            unique_nanos: name::unique_nanos(self.clock.now()),
             span: trireme_telemetry::current(),
         };
         if self.send.try_send(message).is_err() {
@@ -103,40 +103,40 @@ impl Writer {
 
     async fn write(&mut self, message: Message) {
         let key = correlate::key(&message.object, message.kind.as_str(), &message.reason);
-        let Some(told) = self.correlator.tell(&key, &message.text, message.time) else { return };
-        let name = name::of(message.object.name.as_deref().unwrap_or_default(), message.moment);
-        let mut tries = Tries::begin();
+        let Some(correlation) = self.correlator.correlate(&key, &message.text, message.time) else { return };
+        let name = name::of(message.object.name.as_deref().unwrap_or_default(), message.unique_nanos);
+        let mut retries = Retries::begin();
         loop {
-            match tries.limit(self.try_write(&message, &told, &name)).await {
+            match retries.limit(self.try_write(&message, &correlation, &name)).await {
                 Ok(written) => {
-                    self.correlator.written(&key, &told, written.metadata.name.unwrap_or_default());
+                    self.correlator.written(&key, &correlation, written.metadata.name.unwrap_or_default());
                     return;
                 }
                 Err(error) if error.is_outcome_unknown() => {
-                    if !tries.again(&error, &message.reason).await {
+                    if !retries.wait_for_retry(&error, &message.reason).await {
                         return;
                     }
                 }
                 // The name is unique, so an earlier attempt succeeded and only its response was lost.
-                Err(error) if tries.tried > 0 && error.is_already_exists() => {
-                    self.correlator.written(&key, &told, name);
+                Err(error) if retries.tried > 0 && error.is_already_exists() => {
+                    self.correlator.written(&key, &correlation, name);
                     return;
                 }
-                Err(error) => return tell_refusal(&error, &message.reason),
+                Err(error) => return log_rejection(&error, &message.reason),
             }
         }
     }
 
-    async fn try_write(&self, message: &Message, told: &Correlation, name: &str) -> Result<Event, Error> {
+    async fn try_write(&self, message: &Message, correlation: &Correlation, name: &str) -> Result<Event, Error> {
         let namespace = namespace_of(&message.object);
         let events = self.client.namespaced::<Event>(&namespace);
         let annotations = annotations(&self.client, message.span);
-        if let Some(known) = &told.name {
+        if let Some(known) = &correlation.name {
             let patch = json!({
                 "metadata": {"annotations": annotations},
-                "count": told.count,
+                "count": correlation.count,
                 "lastTimestamp": Time(message.time),
-                "message": told.text,
+                "message": correlation.text,
             });
             match events.patch(known, &PatchParams::default(), &Patch::Strategic(patch)).await {
                 // It has expired, so create a new one.
@@ -154,14 +154,14 @@ impl Writer {
             },
             involved_object: message.object.clone(),
             reason: Some(message.reason.clone()),
-            message: Some(told.text.clone()),
+            message: Some(correlation.text.clone()),
             type_: Some(message.kind.as_str().to_owned()),
             source: Some(self.source.clone()),
             reporting_component: self.source.component.clone(),
             reporting_instance: self.source.host.clone(),
             first_timestamp: time.clone(),
             last_timestamp: time,
-            count: Some(told.count),
+            count: Some(correlation.count),
             ..Event::default()
         };
         events.create(&PostParams::default(), &event).await

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 static NEWEST: AtomicI64 = AtomicI64::new(0);
 
 /// The nanosecond timestamp in an event's name: the current time, made strictly increasing across all recorders.
-pub(super) fn moment(now: Timestamp) -> i64 {
+pub(super) fn unique_nanos(now: Timestamp) -> i64 {
     let now = i64::try_from(now.as_nanosecond()).unwrap_or(i64::MAX);
     let later = |newest: i64| now.max(newest.saturating_add(1));
     // The closure always returns `Some`, so the update cannot fail.
@@ -17,8 +17,8 @@ pub(super) fn moment(now: Timestamp) -> i64 {
 
 /// The object's name and the timestamp. If that would be invalid (too long, or with a colon as in role names), a unique
 /// substitute.
-pub(super) fn of(object: &str, moment: i64) -> String {
-    let name = format!("{object}.{moment:x}");
+pub(super) fn of(object: &str, unique_nanos: i64) -> String {
+    let name = format!("{object}.{unique_nanos:x}");
     if trireme_machinery::names::is_dns1123_subdomain(&name).is_empty() {
         name
     } else {
@@ -31,17 +31,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_grow_though_the_clock_stands_or_goes_back() {
+    fn names_increase_even_if_the_clock_does_not() {
         let at = |nanos: i128| Timestamp::from_nanosecond(4_000_000_000_000_000_000 + nanos).unwrap();
-        let names: Vec<_> = [5, 5, 5, 2, 9].map(|nanos| of("web", moment(at(nanos)))).into();
+        let names: Vec<_> = [5, 5, 5, 2, 9].map(|nanos| of("web", unique_nanos(at(nanos)))).into();
         assert_eq!(names[0], "web.3782dace9d900005");
         assert!(names.is_sorted_by(|earlier, later| earlier < later), "{names:?}");
     }
 
     #[test]
-    fn many_recorders_give_no_name_twice() {
+    fn names_are_unique_across_threads() {
         let now = Timestamp::from_second(1_000_000_000).unwrap();
-        let many = move || (0..1000).map(|_| moment(now)).collect::<Vec<_>>();
+        let many = move || (0..1000).map(|_| unique_nanos(now)).collect::<Vec<_>>();
         let threads: Vec<_> = (0..4).map(|_| std::thread::spawn(many)).collect();
         let mut all: Vec<i64> = threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect();
         all.sort_unstable();
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_of_an_event() {
+    fn invalid_names_fall_back_to_a_uuid() {
         for object in ["system:node", &"a".repeat(253)] {
             assert!(uuid::Uuid::parse_str(&of(object, 1)).is_ok(), "{object}");
         }

@@ -14,7 +14,9 @@ use tokio::sync::mpsc;
 use tracing::Instrument as _;
 use trireme_telemetry::TraceParent;
 
-use super::common::{EventType, Tries, WAITING, annotations, dropped, namespace_of, reference, span_of, tell_refusal};
+use super::common::{
+    EventType, QUEUE_CAPACITY, Retries, annotations, dropped, log_rejection, namespace_of, reference, span_of,
+};
 use super::name;
 use crate::client::Client;
 use crate::clock::Clock;
@@ -28,7 +30,7 @@ const FINISH: SignedDuration = SignedDuration::from_mins(6);
 /// An ongoing series is rewritten this often, so that it does not expire.
 const REFRESH: Duration = Duration::from_secs(30 * 60);
 /// The size of the cache.
-const REMEMBERED: usize = 4096;
+const CACHE_SIZE: usize = 4096;
 
 /// Records events of `events.k8s.io`. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -43,8 +45,8 @@ impl SeriesRecorder {
     /// A recorder of `controller` ("default-scheduler"), which runs as `instance` ("default-scheduler-host").
     #[must_use]
     pub fn new(client: &Client, controller: &str, instance: &str, clock: &Clock, tasks: &Tasks) -> Self {
-        let (send, receive) = mpsc::channel(WAITING);
-        let writer = Writer { client: client.clone(), clock: clock.clone(), told: RecentSeries::default() };
+        let (send, receive) = mpsc::channel(QUEUE_CAPACITY);
+        let writer = Writer { client: client.clone(), clock: clock.clone(), recent: RecentSeries::default() };
         tasks.spawn("events", writer.run(receive));
         Self { send, clock: clock.clone(), controller: controller.into(), instance: instance.into() }
     }
@@ -61,7 +63,7 @@ impl SeriesRecorder {
         let (regarding, now) = (reference(object), self.clock.now());
         let event = Event {
             metadata: ObjectMeta {
-                name: Some(name::of(regarding.name.as_deref().unwrap_or_default(), name::moment(now))),
+                name: Some(name::of(regarding.name.as_deref().unwrap_or_default(), name::unique_nanos(now))),
                 namespace: Some(namespace_of(&regarding)),
                 ..ObjectMeta::default()
             },
@@ -89,12 +91,12 @@ struct RecentSeries(HashMap<String, Event>);
 impl RecentSeries {
     /// Returns the event if it must be written: its first occurrence, and the start of a series. Later ones are only
     /// counted.
-    fn tell(&mut self, event: Event, now: Timestamp) -> Option<Event> {
-        if self.0.len() > REMEMBERED {
+    fn observe(&mut self, event: Event, now: Timestamp) -> Option<Event> {
+        if self.0.len() > CACHE_SIZE {
             self.0.clear();
         }
-        let Some(known) = self.0.get_mut(&same(&event)) else {
-            self.0.insert(same(&event), event.clone());
+        let Some(known) = self.0.get_mut(&series_key(&event)) else {
+            self.0.insert(series_key(&event), event.clone());
             return Some(event);
         };
         let counted = known.series.as_ref().map(|series| series.count);
@@ -105,11 +107,11 @@ impl RecentSeries {
 
     /// Drops finished entries, and returns the series among them whose final count must be written.
     fn finish(&mut self, now: Timestamp) -> Vec<Event> {
-        let over = |event: &mut Event| {
+        let is_finished = |event: &mut Event| {
             let last = event.series.as_ref().map(|series| &series.last_observed_time).or(event.event_time.as_ref());
             last.is_none_or(|last| now.duration_since(last.0) > FINISH)
         };
-        let ended = self.0.extract_if(|_, event| over(event)).map(|(_, event)| event);
+        let ended = self.0.extract_if(|_, event| is_finished(event)).map(|(_, event)| event);
         ended.filter(|event| event.series.is_some()).collect()
     }
 
@@ -119,14 +121,14 @@ impl RecentSeries {
 }
 
 /// A key that is equal for events which differ only in time and message.
-fn same(event: &Event) -> String {
+fn series_key(event: &Event) -> String {
     json!([event.type_, event.action, event.reason, event.regarding, event.related]).to_string()
 }
 
 struct Writer {
     client: Client,
     clock: Clock,
-    told: RecentSeries,
+    recent: RecentSeries,
 }
 
 impl Writer {
@@ -139,17 +141,17 @@ impl Writer {
                 message = messages.recv() => {
                     let Some((mut event, parent)) = message else { return };
                     event.metadata.annotations = Some(annotations(&self.client, parent)).filter(|all| !all.is_empty());
-                    if let Some(event) = self.told.tell(event, self.clock.now()) {
+                    if let Some(event) = self.recent.observe(event, self.clock.now()) {
                         self.write(&event).instrument(span_of(parent)).await;
                     }
                 }
                 _ = finish.tick() => {
-                    for event in self.told.finish(self.clock.now()) {
+                    for event in self.recent.finish(self.clock.now()) {
                         self.write(&event).await;
                     }
                 }
                 _ = refresh.tick() => {
-                    for event in self.told.series() {
+                    for event in self.recent.series() {
                         self.write(&event).await;
                     }
                 }
@@ -158,18 +160,18 @@ impl Writer {
     }
 
     async fn write(&self, event: &Event) {
-        let (mut tries, reason) = (Tries::begin(), event.reason.as_deref().unwrap_or_default());
+        let (mut retries, reason) = (Retries::begin(), event.reason.as_deref().unwrap_or_default());
         loop {
-            match tries.limit(self.try_write(event)).await {
+            match retries.limit(self.try_write(event)).await {
                 Ok(_) => return,
                 Err(error) if error.is_outcome_unknown() => {
-                    if !tries.again(&error, reason).await {
+                    if !retries.wait_for_retry(&error, reason).await {
                         return;
                     }
                 }
                 // The name is unique, so it has been written already.
                 Err(error) if error.is_already_exists() => return,
-                Err(error) => return tell_refusal(&error, reason),
+                Err(error) => return log_rejection(&error, reason),
             }
         }
     }
@@ -207,27 +209,27 @@ mod tests {
     }
 
     #[test]
-    fn what_repeats_is_a_series() {
-        let mut told = RecentSeries::default();
-        assert_eq!(told.tell(event("x", "a"), at(0)), Some(event("x", "a")));
-        let written = told.tell(event("y", "a"), at(1)).unwrap();
-        assert_eq!(written.note.as_deref(), Some("x"), "the words of the first");
+    fn repeated_events_form_a_series() {
+        let mut recent = RecentSeries::default();
+        assert_eq!(recent.observe(event("x", "a"), at(0)), Some(event("x", "a")));
+        let written = recent.observe(event("y", "a"), at(1)).unwrap();
+        assert_eq!(written.note.as_deref(), Some("x"), "the first event's note is kept");
         assert_eq!(written.series, Some(EventSeries { count: 2, last_observed_time: MicroTime(at(1)) }));
-        assert_eq!(told.tell(event("x", "a"), at(2)), None, "only counted");
-        assert!(told.tell(event("x", "b"), at(2)).is_some(), "another object");
-        assert_eq!(told.series().len(), 1);
+        assert_eq!(recent.observe(event("x", "a"), at(2)), None, "only counted");
+        assert!(recent.observe(event("x", "b"), at(2)).is_some(), "another object");
+        assert_eq!(recent.series().len(), 1);
     }
 
     #[test]
     fn a_series_ends_with_its_last_count() {
-        let mut told = RecentSeries::default();
+        let mut recent = RecentSeries::default();
         for second in 0..5 {
-            told.tell(event("x", "a"), at(second));
+            recent.observe(event("x", "a"), at(second));
         }
-        told.tell(event("x", "b"), at(5));
-        assert_eq!(told.finish(at(300)), [], "both may go on");
-        let ended = told.finish(at(365));
+        recent.observe(event("x", "b"), at(5));
+        assert_eq!(recent.finish(at(300)), [], "both may go on");
+        let ended = recent.finish(at(365));
         assert_eq!(ended.into_iter().map(|event| event.series.unwrap().count).collect::<Vec<_>>(), [5]);
-        assert!(told.tell(event("x", "a"), at(366)).unwrap().series.is_none(), "a new one");
+        assert!(recent.observe(event("x", "a"), at(366)).unwrap().series.is_none(), "a new one");
     }
 }

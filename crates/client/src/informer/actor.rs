@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use trireme_service::actor::{self, ActorError, Address, Limits, Timer};
 use trireme_service::backoff::Backoff;
 
-use super::cover::{Since, UNSYNCED};
+use super::coverage::{ShardEpoch, UNSYNCED};
 use super::publisher::Publisher;
 use super::reflector::{self, Listing, Reflector, WatchEvent, WatchUpdate};
 use super::replica::Replica;
@@ -53,7 +53,7 @@ pub(super) struct InformerActor<K> {
     waiters: Waiters,
     phase: Phase<K>,
     /// New shards that are being listed while the watch continues.
-    acquired: Option<(Vec<Since>, BoxFuture<'static, Listing<K>>)>,
+    acquired: Option<(Vec<ShardEpoch>, BoxFuture<'static, Listing<K>>)>,
     backoff: Backoff,
     holdings: BoxStream<'static, Arc<Holdings>>,
     shutdown: BoxFuture<'static, ()>,
@@ -209,13 +209,13 @@ impl<K: Kept> InformerActor<K> {
     }
 
     fn revision(&self) -> i64 {
-        self.replica.cover().revision()
+        self.replica.coverage().revision()
     }
 
     /// Replies to the waiters that can be released, and starts the requests that the current state calls for.
     fn follow_up(&mut self) {
         let revision = self.revision();
-        if self.replica.cover().is_empty() {
+        if self.replica.coverage().is_empty() {
             (self.phase, self.acquired) = (Phase::Idle, None);
             return self.waiters.release(revision);
         }
@@ -256,7 +256,7 @@ impl<K: Kept> InformerActor<K> {
         self.acquired = None;
         self.waiters.requests_lost();
         self.waiters.request_sent();
-        self.phase = Phase::Listing(offload(&self.runtime, self.reflector.clone().list(self.replica.cover())));
+        self.phase = Phase::Listing(offload(&self.runtime, self.reflector.clone().list(self.replica.coverage())));
     }
 
     fn listed(&mut self, listing: Listing<K>) {
@@ -268,11 +268,11 @@ impl<K: Kept> InformerActor<K> {
     }
 
     fn list_acquired_shards(&mut self) {
-        let missing = self.replica.cover().missing();
+        let missing = self.replica.coverage().missing();
         // Shards that were lost again must not delay the others.
         self.acquired.take_if(|(shards, _)| !shards.iter().any(|shard| missing.contains(shard)));
         if self.acquired.is_none() && !missing.is_empty() {
-            let list = self.reflector.clone().list_missing(self.replica.cover());
+            let list = self.reflector.clone().list_missing(self.replica.coverage());
             self.acquired = Some((missing, offload(&self.runtime, list)));
         }
     }
@@ -282,12 +282,12 @@ impl<K: Kept> InformerActor<K> {
     /// Replaces the current watch, if there is one.
     fn watch(&mut self) {
         self.phase = Phase::Idle;
-        if self.replica.cover().shards().next().is_none() {
+        if self.replica.coverage().shards().next().is_none() {
             return;
         }
         self.waiters.requests_lost();
         let (sender, updates) = mpsc::channel(DECODED_AHEAD);
-        let task = offload(&self.runtime, self.reflector.clone().watch(self.replica.cover(), sender));
+        let task = offload(&self.runtime, self.reflector.clone().watch(self.replica.coverage(), sender));
         let updates = ReceiverStream::new(updates).chain(stream::once(task.map(WatchUpdate::Closed))).boxed();
         let (stalled, narrowing) = (Timer::default(), Timer::default());
         self.phase = Phase::Watching(Watch { updates, opened: None, progress: None, stalled, narrowing });

@@ -8,7 +8,7 @@
 //! to its share. A shard is listed after its lease was written, so its objects are never older than the lease.
 
 mod actor;
-mod cover;
+mod coverage;
 mod event;
 mod publisher;
 mod reflector;
@@ -148,8 +148,8 @@ impl<K: Kept> Builder<K> {
 
     /// Only the shards that this lease holds.
     #[must_use]
-    pub fn within(mut self, claim: &ShardLease) -> Self {
-        self.scope = Scope::of(Some(claim));
+    pub fn within(mut self, lease: &ShardLease) -> Self {
+        self.scope = Scope::of(Some(lease));
         self
     }
 
@@ -193,7 +193,7 @@ impl<K: Kept> Informer<K> {
 
     /// Subscribes to the changes after this call returns. It omits existing objects, and those that come and go with
     /// their shard. If the subscriber falls far behind, events are dropped and `missed` is notified.
-    pub(crate) fn news(&self, missed: &Arc<Notify>) -> Subscription<K> {
+    pub(crate) fn subscribe_to_changes(&self, missed: &Arc<Notify>) -> Subscription<K> {
         self.subscription(Some(missed.clone()))
     }
 
@@ -208,7 +208,7 @@ impl<K: Kept> Informer<K> {
     /// Whether the first list is in the store.
     #[must_use]
     pub fn has_synced(&self) -> bool {
-        *self.revision.borrow() > cover::UNSYNCED
+        *self.revision.borrow() > coverage::UNSYNCED
     }
 
     /// The revision up to which everything is in the store.
@@ -219,7 +219,7 @@ impl<K: Kept> Informer<K> {
 
     /// Waits until the first list is in the store.
     pub async fn synced(&self) {
-        self.past(cover::UNSYNCED + 1).await;
+        self.past(coverage::UNSYNCED + 1).await;
     }
 
     /// Waits until everything up to this revision is in the store.
@@ -273,9 +273,9 @@ impl<K: Kept> Informer<K> {
 
     /// Whether the shard of this partition key is watched.
     #[must_use]
-    pub fn looks_at(&self, place: &str) -> bool {
+    pub fn looks_at(&self, partition_key: &str) -> bool {
         let covered = self.covered.borrow();
-        covered.epoch(covered.shard_of(place)).is_some()
+        covered.epoch(covered.shard_of(partition_key)).is_some()
     }
 
     /// Waits until a shard has been listed in this epoch or a later one.

@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use trireme_telemetry::{Cause, Hop};
 
-use super::cover::UNSYNCED;
+use super::coverage::UNSYNCED;
 use super::event::{Change, Event};
 use super::snapshot::Snapshot;
 use super::store::Store;
-use super::subscription::Feed;
+use super::subscription::Subscriber;
 use crate::claims::Holdings;
 use crate::object::Kept;
 
@@ -21,7 +21,7 @@ pub(super) struct Publisher<K> {
     /// The shards that have been listed.
     pub(super) covered: watch::Sender<Arc<Holdings>>,
     /// Locked while a snapshot is published, so that a new subscriber sees each change in either its snapshot or its events.
-    subscribers: Mutex<Vec<Feed<K>>>,
+    subscribers: Mutex<Vec<Subscriber<K>>>,
 }
 
 /// A difference between two snapshots.
@@ -48,9 +48,9 @@ impl<K: Kept> Publisher<K> {
     }
 
     /// Adds a subscriber, and sends it the existing objects if it wants them.
-    pub(super) fn subscribe(&self, subscriber: Feed<K>) {
+    pub(super) fn subscribe(&self, subscriber: Subscriber<K>) {
         let mut subscribers = self.subscribers.lock();
-        if !subscriber.news_only() {
+        if !subscriber.changes_only() {
             for (_, entry) in self.store.snapshot().iter() {
                 let (change, cause) = (Change::Added(entry.object.clone()), entry.cause.over(Hop::Informer));
                 subscriber.send(Event { change, cause, revision: entry.revision, initial: true });
@@ -70,8 +70,8 @@ impl<K: Kept> Publisher<K> {
             let initial = origin == Origin::Shard && matches!(change, Change::Added(_));
             let event = Event { change, cause: cause.over(Hop::Informer), revision, initial };
             subscribers.retain(|subscriber| {
-                if origin == Origin::Shard && subscriber.news_only() {
-                    subscriber.is_wanted()
+                if origin == Origin::Shard && subscriber.changes_only() {
+                    subscriber.is_subscribed()
                 } else {
                     subscriber.send(event.clone())
                 }

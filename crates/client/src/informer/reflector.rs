@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use trireme_service::backoff::Backoff;
 use trireme_telemetry::Cause;
 
-use super::cover::{Cover, Since};
+use super::coverage::{Coverage, ShardEpoch};
 use super::snapshot::Entry;
 use crate::client::Client;
 use crate::decode::decode;
@@ -47,7 +47,7 @@ pub(super) enum Decoded<K> {
 
 /// The objects of some shards at one revision.
 pub(super) struct Listing<K> {
-    pub(super) shards: Vec<Since>,
+    pub(super) shards: Vec<ShardEpoch>,
     pub(super) revision: i64,
     pub(super) objects: Vec<Decoded<K>>,
 }
@@ -69,26 +69,29 @@ pub(super) enum WatchUpdate<K> {
 }
 
 impl<K: Kept> Reflector<K> {
-    fn request(&self, verb: &'static str, cover: &Cover, shards: &[Since]) -> Request {
+    fn request(&self, verb: &'static str, coverage: &Coverage, shards: &[ShardEpoch]) -> Request {
         let mut request = Request::new(verb, &self.resource, &self.namespace, "");
         request.metadata_only = self.metadata_only;
         let mut selection = self.selection.clone();
-        selection.shard_selector = cover.selector(shards).map(|selector| selector.to_string());
+        selection.shard_selector = coverage.selector(shards).map(|selector| selector.to_string());
         request.options = serde_json::to_value(selection).unwrap_or_default();
         request
     }
 
     /// Lists all shards.
-    pub(super) fn list(self: Arc<Self>, cover: &Cover) -> impl Future<Output = Result<Listing<K>, Error>> + use<K> {
-        let shards = cover.all();
-        let request = self.request("list", cover, &shards);
+    pub(super) fn list(
+        self: Arc<Self>,
+        coverage: &Coverage,
+    ) -> impl Future<Output = Result<Listing<K>, Error>> + use<K> {
+        let shards = coverage.all();
+        let request = self.request("list", coverage, &shards);
         async move { self.fetch(&request, &shards).await }
     }
 
     /// Lists the shards that have not been listed yet, and retries until that succeeds.
-    pub(super) fn list_missing(self: Arc<Self>, cover: &Cover) -> impl Future<Output = Listing<K>> + use<K> {
-        let shards = cover.missing();
-        let request = self.request("list", cover, &shards);
+    pub(super) fn list_missing(self: Arc<Self>, coverage: &Coverage) -> impl Future<Output = Listing<K>> + use<K> {
+        let shards = coverage.missing();
+        let request = self.request("list", coverage, &shards);
         async move {
             let mut backoff = backoff();
             loop {
@@ -101,7 +104,7 @@ impl<K: Kept> Reflector<K> {
         }
     }
 
-    async fn fetch(&self, request: &Request, shards: &[Since]) -> Result<Listing<K>, Error> {
+    async fn fetch(&self, request: &Request, shards: &[ShardEpoch]) -> Result<Listing<K>, Error> {
         let listed = self.client.list(request).await?;
         let raw =
             listed.items.into_iter().map(|item| RawObject { object: item.object, revision: 0, cause: item.cause });
@@ -112,13 +115,13 @@ impl<K: Kept> Reflector<K> {
     /// Watches the listed shards from their revision, until the watch ends.
     pub(super) fn watch(
         self: Arc<Self>,
-        cover: &Cover,
+        coverage: &Coverage,
         updates: mpsc::Sender<WatchUpdate<K>>,
     ) -> impl Future<Output = Result<(), Error>> + use<K> {
-        let shards: Vec<Since> = cover.shards().collect();
-        let mut request = self.request("watch", cover, &shards);
+        let shards: Vec<ShardEpoch> = coverage.shards().collect();
+        let mut request = self.request("watch", coverage, &shards);
         if let Some(options) = request.options.as_object_mut() {
-            options.insert("resourceVersion".into(), json!(cover.revision().to_string()));
+            options.insert("resourceVersion".into(), json!(coverage.revision().to_string()));
             options.insert("allowWatchBookmarks".into(), json!(true));
             options.insert("timeoutSeconds".into(), json!(rand::random_range(300..600)));
         }

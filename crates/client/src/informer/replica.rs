@@ -6,7 +6,7 @@ use std::sync::Arc;
 use trireme_machinery::gvk::GroupResource;
 use trireme_telemetry::Cause;
 
-use super::cover::Cover;
+use super::coverage::Coverage;
 use super::event::Change;
 use super::publisher::{Origin, Publisher, Update};
 use super::reflector::{Decoded, Listing, WatchEvent};
@@ -19,29 +19,29 @@ pub(super) struct Replica<K> {
     /// Needed to compute an object's shard.
     resource: GroupResource,
     snapshot: Snapshot<K>,
-    cover: Cover,
+    coverage: Coverage,
     publisher: Arc<Publisher<K>>,
 }
 
 impl<K: Kept> Replica<K> {
     /// Starts from the last published state, so that after a restart a list yields only the differences.
     pub(super) fn resume(resource: &ApiResource, publisher: Arc<Publisher<K>>) -> Self {
-        let cover = Cover::resume(publisher.covered.borrow().clone(), *publisher.revision.borrow());
+        let coverage = Coverage::resume(publisher.covered.borrow().clone(), *publisher.revision.borrow());
         let snapshot = Snapshot::clone(&publisher.store.snapshot());
-        Self { resource: GroupResource::new(&resource.group, &resource.plural), snapshot, cover, publisher }
+        Self { resource: GroupResource::new(&resource.group, &resource.plural), snapshot, coverage, publisher }
     }
 
-    pub(super) fn cover(&self) -> &Cover {
-        &self.cover
+    pub(super) fn coverage(&self) -> &Coverage {
+        &self.coverage
     }
 
     /// Applies new holdings, and drops the objects of lost shards. Returns whether any shard was lost.
     pub(super) fn hold(&mut self, held: Arc<Holdings>) -> bool {
-        if !self.cover.hold(held) {
+        if !self.coverage.hold(held) {
             return false;
         }
-        self.publish_cover();
-        let lost = self.snapshot.iter().filter(|(_, entry)| !self.cover.has(self.shard_of(&*entry.object)));
+        self.publish_coverage();
+        let lost = self.snapshot.iter().filter(|(_, entry)| !self.coverage.has(self.shard_of(&*entry.object)));
         let lost: Vec<ObjectKey> = lost.map(|(key, _)| key.clone()).collect();
         let mut updates = Vec::new();
         for old in lost.iter().filter_map(|key| self.snapshot.remove(key, &self.publisher.store.indexes)) {
@@ -53,24 +53,24 @@ impl<K: Kept> Replica<K> {
         true
     }
 
-    fn publish_cover(&self) {
-        self.publisher.covered.send_replace(Arc::new(self.cover.holdings()));
+    fn publish_coverage(&self) {
+        self.publisher.covered.send_replace(Arc::new(self.coverage.holdings()));
     }
 
     /// Notifies even if the revision is unchanged, so that waiters for an object check again.
     fn publish_revision(&self) {
-        self.publisher.revision.send_replace(self.cover.revision());
+        self.publisher.revision.send_replace(self.coverage.revision());
     }
 
     fn shard_of(&self, object: &impl Kept) -> u32 {
-        self.cover.shard_of(object.identity().place(&self.resource))
+        self.coverage.shard_of(object.identity().place(&self.resource))
     }
 
     // --- lists
 
     /// Replaces the contents of the listed shards that are still held, and publishes the differences.
     pub(super) fn list(&mut self, Listing { mut shards, revision, objects }: Listing<K>) {
-        shards.retain(|shard| self.cover.wants(shard));
+        shards.retain(|shard| self.coverage.wants(shard));
         let is_listed = |shard: u32| shards.iter().any(|(number, _)| *number == shard);
         let entries = objects.into_iter().filter_map(|object| match object {
             Decoded::Object(entry) => Some(entry),
@@ -81,13 +81,13 @@ impl<K: Kept> Replica<K> {
         let entries = entries.filter(|entry| is_listed(self.shard_of(&*entry.object)));
         let fresh = entries.map(|entry| (entry.object.key(), entry)).collect();
         let changes = self.replace(fresh, revision, &is_listed).into_iter().map(|(change, cause, revision)| {
-            let was_watched = self.cover.has(self.shard_of(&**change.object()));
+            let was_watched = self.coverage.has(self.shard_of(&**change.object()));
             Update { change, cause, revision, origin: if was_watched { Origin::Write } else { Origin::Shard } }
         });
         let updates = changes.collect();
-        self.cover.list(&shards, revision);
+        self.coverage.list(&shards, revision);
         self.publisher.publish(&self.snapshot, updates);
-        self.publish_cover();
+        self.publish_coverage();
         self.publish_revision();
     }
 
@@ -100,13 +100,13 @@ impl<K: Kept> Replica<K> {
     ) -> Vec<(Change<K>, Cause, i64)> {
         let mut events = Vec::new();
         // New shards have no objects to replace.
-        let is_known = self.cover.shards().any(|(shard, _)| is_listed(shard));
-        let kept = self.snapshot.iter().filter(|_| is_known);
-        let gone: Vec<ObjectKey> = kept
+        let is_known = self.coverage.shards().any(|(shard, _)| is_listed(shard));
+        let cached = self.snapshot.iter().filter(|_| is_known);
+        let deleted: Vec<ObjectKey> = cached
             .filter(|(key, entry)| !fresh.contains_key(key) && is_listed(self.shard_of(&*entry.object)))
             .map(|(key, _)| key.clone())
             .collect();
-        for key in gone {
+        for key in deleted {
             if let Some(old) = self.snapshot.remove(&key, &self.publisher.store.indexes) {
                 events.push((Change::Deleted(old.object), Cause::default(), revision));
             }
@@ -151,7 +151,7 @@ impl<K: Kept> Replica<K> {
                 WatchEvent::Bookmark(revision) | WatchEvent::Progress(revision) => (None, Cause::default(), revision),
             };
             updates.extend(change.map(|change| Update { change, cause, revision, origin: Origin::Write }));
-            self.cover.pass(revision);
+            self.coverage.advance(revision);
         }
         self.publisher.publish(&self.snapshot, updates);
         self.publish_revision();
@@ -177,7 +177,7 @@ impl<K: Kept> Replica<K> {
     }
 
     fn is_new(&self, object: &impl Kept, revision: i64) -> bool {
-        let is_new = self.cover.is_new(self.shard_of(object), revision);
+        let is_new = self.coverage.is_new(self.shard_of(object), revision);
         if !is_new {
             tracing::debug!(key = %object.key(), revision, "ignoring a duplicate event or one of an unwatched shard");
         }

@@ -97,9 +97,9 @@ impl<K> Store<K> {
         self.current.load().iter().map(|(_, entry)| entry.clone()).collect()
     }
 
-    /// Calls `look` for every entry.
-    pub(crate) fn each(&self, mut look: impl FnMut(&ObjectKey, &Entry<K>)) {
-        self.current.load_full().iter().for_each(|(key, entry)| look(key, entry));
+    /// Calls `visit` for every entry.
+    pub(crate) fn each(&self, mut visit: impl FnMut(&ObjectKey, &Entry<K>)) {
+        self.current.load_full().iter().for_each(|(key, entry)| visit(key, entry));
     }
 
     /// The objects of a namespace, in the order of their names.

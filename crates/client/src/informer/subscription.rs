@@ -1,7 +1,8 @@
 //! The queue of changes between an informer and one subscriber.
 //!
-//! The informer never waits. A subscriber that keeps up sees every version. Beyond [`FULL`] queued events, only the net
-//! change of each object is kept, as after a relist, which bounds the memory of a stalled subscriber.
+//! The informer never waits. A subscriber that keeps up sees every version. Beyond [`COALESCE_THRESHOLD`] queued
+//! events, only the net change of each object is kept, as after a relist, which bounds the memory of a stalled
+//! subscriber.
 //!
 //! A subscriber that wants only new events reads the informer's store, which is ahead of its queue. An object may have
 //! changed back, or come and gone, without leaving a net change, so that subscriber is notified when events were merged.
@@ -18,10 +19,10 @@ use super::event::{Change, Event};
 use crate::object::Kept;
 
 /// The number of events that are queued before they are merged.
-const FULL: usize = 4096;
+const COALESCE_THRESHOLD: usize = 4096;
 
 /// The capacity that the queue retains when it is empty.
-const ROOM: usize = 16;
+const IDLE_CAPACITY: usize = 16;
 
 /// An informer's changes, in order. Dropping it unsubscribes.
 #[derive(Debug)]
@@ -31,7 +32,7 @@ pub struct Subscription<K> {
 
 /// The informer's end of a subscription.
 #[derive(Debug)]
-pub(super) struct Feed<K> {
+pub(super) struct Subscriber<K> {
     /// For a subscriber to new events only: notified when events were merged.
     missed: Option<Arc<Notify>>,
     shared: Arc<Shared<K>>,
@@ -40,25 +41,26 @@ pub(super) struct Feed<K> {
 #[derive(Debug)]
 struct Shared<K> {
     pending: Mutex<Pending<K>>,
-    told: Notify,
+    notify: Notify,
 }
 
 #[derive(Debug)]
 struct Pending<K> {
     events: VecDeque<Event<K>>,
     /// At this length, the events are merged.
-    full: usize,
+    coalesce_at: usize,
     /// The informer has stopped.
     ended: bool,
     /// The subscriber is gone.
-    left: bool,
+    unsubscribed: bool,
 }
 
 /// Creates both ends. A subscriber to new events only passes `missed`.
-pub(super) fn pair<K>(missed: Option<Arc<Notify>>) -> (Feed<K>, Subscription<K>) {
-    let pending = Pending { events: VecDeque::new(), full: FULL, ended: false, left: false };
-    let shared = Arc::new(Shared { pending: Mutex::new(pending), told: Notify::new() });
-    (Feed { missed, shared: shared.clone() }, Subscription { shared })
+pub(super) fn pair<K>(missed: Option<Arc<Notify>>) -> (Subscriber<K>, Subscription<K>) {
+    let pending =
+        Pending { events: VecDeque::new(), coalesce_at: COALESCE_THRESHOLD, ended: false, unsubscribed: false };
+    let shared = Arc::new(Shared { pending: Mutex::new(pending), notify: Notify::new() });
+    (Subscriber { missed, shared: shared.clone() }, Subscription { shared })
 }
 
 impl<K> Subscription<K> {
@@ -69,7 +71,7 @@ impl<K> Subscription<K> {
                 Ok(event) => return Some(event),
                 Err(TryRecvError::Disconnected) => return None,
                 // A notification between the check and the wait leaves a permit.
-                Err(TryRecvError::Empty) => self.shared.told.notified().await,
+                Err(TryRecvError::Empty) => self.shared.notify.notified().await,
             }
         }
     }
@@ -90,7 +92,7 @@ impl<K> Subscription<K> {
             None if pending.ended => Err(TryRecvError::Disconnected),
             None => {
                 // Release the memory of a burst.
-                pending.events.shrink_to(ROOM);
+                pending.events.shrink_to(IDLE_CAPACITY);
                 Err(TryRecvError::Empty)
             }
         }
@@ -100,67 +102,67 @@ impl<K> Subscription<K> {
 impl<K> Drop for Subscription<K> {
     fn drop(&mut self) {
         let mut pending = self.shared.pending.lock();
-        pending.left = true;
+        pending.unsubscribed = true;
         pending.events = VecDeque::new();
     }
 }
 
-impl<K: Kept> Feed<K> {
+impl<K: Kept> Subscriber<K> {
     /// Whether the subscriber skips the objects that come and go with their shard.
-    pub(super) fn news_only(&self) -> bool {
+    pub(super) fn changes_only(&self) -> bool {
         self.missed.is_some()
     }
 
     /// Whether the subscriber still exists.
-    pub(super) fn is_wanted(&self) -> bool {
-        !self.shared.pending.lock().left
+    pub(super) fn is_subscribed(&self) -> bool {
+        !self.shared.pending.lock().unsubscribed
     }
 
     /// Queues a change. Returns false if the subscriber is gone.
     pub(super) fn send(&self, event: Event<K>) -> bool {
         let mut pending = self.shared.pending.lock();
-        if pending.left {
+        if pending.unsubscribed {
             return false;
         }
         pending.events.push_back(event);
-        if pending.events.len() >= pending.full {
+        if pending.events.len() >= pending.coalesce_at {
             let before = pending.events.len();
-            pending.events = differences(std::mem::take(&mut pending.events));
+            pending.events = coalesce(std::mem::take(&mut pending.events));
             // Doubling the threshold amortizes the merge.
-            pending.full = FULL.max(2 * pending.events.len());
+            pending.coalesce_at = COALESCE_THRESHOLD.max(2 * pending.events.len());
             tracing::debug!(before, after = pending.events.len(), "a subscriber fell behind; coalescing its events");
             if let Some(missed) = &self.missed {
                 missed.notify_one();
             }
         }
         drop(pending);
-        self.shared.told.notify_one();
+        self.shared.notify.notify_one();
         true
     }
 }
 
-impl<K> Drop for Feed<K> {
+impl<K> Drop for Subscriber<K> {
     fn drop(&mut self) {
         self.shared.pending.lock().ended = true;
-        self.shared.told.notify_one();
+        self.shared.notify.notify_one();
     }
 }
 
 /// Merges events to their net effect: at most a deletion and an addition per object, each at the position of its latest
 /// part.
-fn differences<K: Kept>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
-    let mut kept: Vec<Option<Event<K>>> = Vec::with_capacity(events.len());
+fn coalesce<K: Kept>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
+    let mut merged: Vec<Option<Event<K>>> = Vec::with_capacity(events.len());
     let mut newest = HashMap::new();
     for mut event in events {
         let key = event.change.object().key();
         let known: Option<&usize> = newest.get(&key);
-        let earlier = known.and_then(|at| kept.get_mut(*at)).and_then(Option::take);
+        let earlier = known.and_then(|at| merged.get_mut(*at)).and_then(Option::take);
         if let Some(earlier) = earlier {
             match (earlier.change, event.change) {
                 // The deletion of an earlier object with this name stays separate.
                 (Change::Deleted(old), change @ (Change::Added(_) | Change::Updated { .. })) => {
                     let gone = Event { change: Change::Deleted(old), ..earlier };
-                    if let Some(slot) = newest.get(&key).and_then(|at| kept.get_mut(*at)) {
+                    if let Some(slot) = newest.get(&key).and_then(|at| merged.get_mut(*at)) {
                         *slot = Some(gone);
                     }
                     event.change = change;
@@ -177,10 +179,10 @@ fn differences<K: Kept>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
                 (_, change) => event.change = change,
             }
         }
-        newest.insert(key, kept.len());
-        kept.push(Some(event));
+        newest.insert(key, merged.len());
+        merged.push(Some(event));
     }
-    kept.into_iter().flatten().collect()
+    merged.into_iter().flatten().collect()
 }
 
 #[cfg(test)]
@@ -204,70 +206,70 @@ mod tests {
     }
 
     fn drain(subscription: &mut Subscription<ConfigMap>) -> Vec<String> {
-        let told = |event: Event<ConfigMap>| match event.change {
+        let describe = |event: Event<ConfigMap>| match event.change {
             Change::Added(new) => format!("+{}@{}", new.key().name, new.revision()),
             Change::Updated { old, new } => format!("{}@{}-{}", new.key().name, old.revision(), new.revision()),
             Change::Deleted(old) => format!("-{}@{}", old.key().name, old.revision()),
         };
-        std::iter::from_fn(|| subscription.try_recv().ok()).map(told).collect()
+        std::iter::from_fn(|| subscription.try_recv().ok()).map(describe).collect()
     }
 
     #[test]
-    fn who_takes_what_is_told_sees_every_version() {
-        let (feed, mut subscription) = pair(None);
+    fn a_subscriber_that_keeps_up_sees_every_version() {
+        let (sender, mut subscription) = pair(None);
         for revision in 1..100 {
             let change = Change::Updated { old: map("a", revision), new: map("a", revision + 1) };
-            assert!(feed.send(event(change)));
+            assert!(sender.send(event(change)));
         }
         assert_eq!(drain(&mut subscription).len(), 99);
-        drop(feed);
+        drop(sender);
         assert_eq!(subscription.try_recv().unwrap_err(), TryRecvError::Disconnected);
     }
 
     #[test]
-    fn who_hangs_is_kept_the_differences() {
-        let (feed, mut subscription) = pair(None);
-        feed.send(event(Change::Updated { old: map("changes", 1), new: map("changes", 2) }));
-        feed.send(event(Change::Added(map("comes", 3))));
-        feed.send(event(Change::Added(map("came and went", 4))));
-        feed.send(event(Change::Deleted(map("came and went", 5))));
-        feed.send(event(Change::Deleted(map("made anew", 6))));
-        feed.send(event(Change::Added(map("made anew", 7))));
-        feed.send(event(Change::Updated { old: map("goes", 7), new: map("goes", 8) }));
-        feed.send(event(Change::Deleted(map("goes", 9))));
+    fn a_stalled_subscriber_gets_net_changes() {
+        let (sender, mut subscription) = pair(None);
+        sender.send(event(Change::Updated { old: map("changes", 1), new: map("changes", 2) }));
+        sender.send(event(Change::Added(map("comes", 3))));
+        sender.send(event(Change::Added(map("came and went", 4))));
+        sender.send(event(Change::Deleted(map("came and went", 5))));
+        sender.send(event(Change::Deleted(map("recreated", 6))));
+        sender.send(event(Change::Added(map("recreated", 7))));
+        sender.send(event(Change::Updated { old: map("goes", 7), new: map("goes", 8) }));
+        sender.send(event(Change::Deleted(map("goes", 9))));
         let mut last = 10;
         for _ in 0..100_000 {
             last += 1;
-            feed.send(event(Change::Updated { old: map("changes", last - 1), new: map("changes", last) }));
+            sender.send(event(Change::Updated { old: map("changes", last - 1), new: map("changes", last) }));
         }
-        assert!(subscription.shared.pending.lock().events.len() <= FULL);
-        for _ in 0..FULL {
+        assert!(subscription.shared.pending.lock().events.len() <= COALESCE_THRESHOLD);
+        for _ in 0..COALESCE_THRESHOLD {
             last += 1;
-            feed.send(event(Change::Updated { old: map("changes", last - 1), new: map("changes", last) }));
+            sender.send(event(Change::Updated { old: map("changes", last - 1), new: map("changes", last) }));
         }
-        let told = drain(&mut subscription);
-        assert_eq!(told[..4], ["+comes@3", "-made anew@6", "+made anew@7", "-goes@9"]);
-        assert!(told[4].starts_with("changes@1-"), "{}", told[4]);
-        assert!(told.last().unwrap().ends_with(&format!("-{last}")));
+        let events = drain(&mut subscription);
+        assert_eq!(events[..4], ["+comes@3", "-recreated@6", "+recreated@7", "-goes@9"]);
+        assert!(events[4].starts_with("changes@1-"), "{}", events[4]);
+        assert!(events.last().unwrap().ends_with(&format!("-{last}")));
     }
 
     #[tokio::test]
-    async fn who_wants_news_hears_that_some_were_left_out() {
+    async fn coalescing_notifies_a_changes_only_subscriber() {
         let missed = Arc::new(Notify::new());
-        let (feed, mut subscription) = pair(Some(missed.clone()));
-        for revision in 1..FULL as i64 {
-            feed.send(event(Change::Updated { old: map("a", revision), new: map("a", revision + 1) }));
+        let (sender, mut subscription) = pair(Some(missed.clone()));
+        for revision in 1..COALESCE_THRESHOLD as i64 {
+            sender.send(event(Change::Updated { old: map("a", revision), new: map("a", revision + 1) }));
         }
         assert!(missed.notified().now_or_never().is_none(), "it has every version");
-        feed.send(event(Change::Added(map("b", 9999))));
+        sender.send(event(Change::Added(map("b", 9999))));
         assert!(missed.notified().now_or_never().is_some());
         assert_eq!(drain(&mut subscription).len(), 2);
     }
 
     #[test]
-    fn who_left_is_told_no_more() {
-        let (feed, subscription) = pair(None);
+    fn sending_fails_after_unsubscribe() {
+        let (sender, subscription) = pair(None);
         drop(subscription);
-        assert!(!feed.send(event(Change::Added(map("a", 1)))));
+        assert!(!sender.send(event(Change::Added(map("a", 1)))));
     }
 }

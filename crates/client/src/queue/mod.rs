@@ -116,8 +116,8 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
     }
 
     /// Removes the matching keys. One in progress stays busy until [`WorkQueue::done`], but is not queued again.
-    pub fn drop_keys(&self, is_meant: impl Fn(&K) -> bool) {
-        self.shared.queue.lock().drop_keys(is_meant);
+    pub fn drop_keys(&self, matches: impl Fn(&K) -> bool) {
+        self.shared.queue.lock().drop_keys(matches);
     }
 
     /// Closes the queue.
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_key_waits_once_and_is_not_worked_on_twice_at_once() {
+    async fn keys_are_deduplicated_and_never_processed_concurrently() {
         let queue = WorkQueue::new();
         queue.add("a", Wakes::default());
         queue.add("a", Wakes::default());
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn failures_wait_longer_until_forgotten() {
+    async fn backoff_grows_until_forgotten() {
         let queue = WorkQueue::new();
         let start = Instant::now();
         for expected in [5, 10, 20, 40] {
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_shorter_of_two_waits_holds() {
+    async fn the_shorter_delay_wins() {
         let queue = WorkQueue::new();
         let start = Instant::now();
         queue.add_after("a", Duration::from_secs(60), Wakes::default());
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_dropped_is_forgotten_but_worked_on_to_its_end() {
+    async fn a_dropped_key_stays_busy_until_done() {
         let queue = WorkQueue::new();
         for key in ["a", "b", "c"] {
             queue.add(key, Wakes::default());
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_queue_gives_nothing() {
+    async fn closing_wakes_waiters() {
         let queue = WorkQueue::<u8>::new();
         let waiting = tokio::spawn({
             let queue = queue.clone();

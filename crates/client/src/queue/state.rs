@@ -10,8 +10,8 @@ use trireme_service::backoff::exponential;
 
 use crate::wake::Wakes;
 
-const FIRST_RETRY: Duration = Duration::from_millis(5);
-const LONGEST_RETRY: Duration = Duration::from_secs(1000);
+const BASE_DELAY: Duration = Duration::from_millis(5);
+const MAX_DELAY: Duration = Duration::from_secs(1000);
 
 /// A queued key and its causes.
 #[derive(Debug, Clone)]
@@ -86,7 +86,7 @@ impl<K: Clone + Eq + Hash> Queue<K> {
     /// Records a failure, and queues the key after its backoff.
     pub(crate) fn retry(&mut self, work: Work<K>, now: Instant) {
         let failures = self.failures.entry(work.key.clone()).or_default();
-        let delay = exponential(FIRST_RETRY, LONGEST_RETRY, *failures);
+        let delay = exponential(BASE_DELAY, MAX_DELAY, *failures);
         *failures = failures.saturating_add(1);
         self.add_at(work, now + delay);
     }

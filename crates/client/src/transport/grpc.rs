@@ -120,28 +120,28 @@ pub(super) fn to_proto(request: &Request) -> Result<proto::Request, Error> {
     })
 }
 
-fn limit_of(request: &Request) -> Duration {
-    let asked = request.options.get("timeoutSeconds").and_then(Value::as_u64);
-    asked.map_or(CALL_TIMEOUT, |seconds| Duration::from_secs(seconds.saturating_add(5)))
+fn timeout_of(request: &Request) -> Duration {
+    let requested = request.options.get("timeoutSeconds").and_then(Value::as_u64);
+    requested.map_or(CALL_TIMEOUT, |seconds| Duration::from_secs(seconds.saturating_add(5)))
 }
 
 impl Transport for Grpc {
     fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Answer> {
         Box::pin(async move {
-            let message = self.stub.request(to_proto(request)?, trace, Some(limit_of(request))).await?;
-            let answer = self.stub.client().r#do(message).await.map_err(|s| self.stub.failed(&s))?.into_inner();
+            let message = self.stub.request(to_proto(request)?, trace, Some(timeout_of(request))).await?;
+            let response = self.stub.client().r#do(message).await.map_err(|s| self.stub.failed(&s))?.into_inner();
             Ok(Answer {
-                body: answer.body,
-                revision: answer.revision,
-                warnings: answer.warnings,
-                cause: cause_of(answer.cause),
+                body: response.body,
+                revision: response.revision,
+                warnings: response.warnings,
+                cause: cause_of(response.cause),
             })
         })
     }
 
     fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Listed> {
         Box::pin(async move {
-            let message = self.stub.request(to_proto(request)?, trace, Some(limit_of(request))).await?;
+            let message = self.stub.request(to_proto(request)?, trace, Some(timeout_of(request))).await?;
             let mut chunks = self.stub.client().list(message).await.map_err(|s| self.stub.failed(&s))?.into_inner();
             let mut listed = Listed::default();
             while let Some(chunk) = chunks.message().await.map_err(|s| self.stub.failed(&s))? {

@@ -14,7 +14,7 @@ use trireme_proto::resources::v1::resources_client::ResourcesClient;
 use trireme_service::tls::Reloading;
 use trireme_telemetry::{Cause, Hop, TraceParent};
 
-use crate::error::{Error, whole};
+use crate::error::{Error, error_chain};
 use crate::token::Bearer;
 
 /// The size limit of a response.
@@ -71,10 +71,10 @@ impl Stub {
 
 /// Converts a gRPC status: to the Kubernetes Status in its details, a connection error, or a generic Status.
 pub(super) fn failure(endpoint: &str, status: &tonic::Status) -> Error {
-    if let Ok(answer) = serde_json::from_slice::<Status>(status.details())
-        && answer.code() != 0
+    if let Ok(response) = serde_json::from_slice::<Status>(status.details())
+        && response.code() != 0
     {
-        return answer.into();
+        return response.into();
     }
     let (code, reason) = match status.code() {
         tonic::Code::Unavailable | tonic::Code::Cancelled | tonic::Code::Unknown | tonic::Code::DeadlineExceeded => {
@@ -87,7 +87,7 @@ pub(super) fn failure(endpoint: &str, status: &tonic::Status) -> Error {
         tonic::Code::ResourceExhausted => (429, Reason::TooManyRequests),
         _ => (500, Reason::InternalError),
     };
-    Status::failure(code, reason, whole(&Call(status.clone()))).into()
+    Status::failure(code, reason, error_chain(&Call(status.clone()))).into()
 }
 
 /// A failed call, with a shorter message than tonic's.

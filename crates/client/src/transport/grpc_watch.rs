@@ -14,7 +14,7 @@ use tonic::Streaming;
 use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as proto;
 use trireme_proto::resources::v1::watch_event::Type;
-use trireme_proto::resources::v1::watch_request::{Close, Open, Progress, Request as Ask};
+use trireme_proto::resources::v1::watch_request::{Close, Open, Progress, Request as WatchCommand};
 use trireme_service::backoff::Backoff;
 use trireme_service::tasks::Tasks;
 
@@ -98,7 +98,7 @@ struct Owner {
 
 enum Ended {
     Broken(Error),
-    NobodyLeft,
+    ClientDropped,
 }
 
 impl Owner {
@@ -120,7 +120,7 @@ impl Owner {
                             tracing::info!(%error, watches = self.listeners.len(), "the watch stream failed; reconnecting");
                             self.fail_all(&error).await;
                         }
-                        Ended::NobodyLeft => return,
+                        Ended::ClientDropped => return,
                     }
                 }
                 Err(error) => {
@@ -151,7 +151,7 @@ impl Owner {
                     Some(command) => if let Err(error) = self.handle(command, requests) {
                         return Ended::Broken(error);
                     },
-                    None => return Ended::NobodyLeft,
+                    None => return Ended::ClientDropped,
                 },
                 event = events.message() => match event {
                     Ok(Some(event)) => self.deliver(event).await,
@@ -172,20 +172,20 @@ impl Owner {
     }
 
     fn handle(&mut self, command: Command, requests: &mpsc::Sender<proto::WatchRequest>) -> Result<(), Error> {
-        let ask = match command {
+        let watch_command = match command {
             Command::Open { id, selection, listener } => {
                 self.listeners.insert(id, listener);
-                Ask::Open(Open { id, selection: Some(*selection) })
+                WatchCommand::Open(Open { id, selection: Some(*selection) })
             }
             Command::Close { id } => {
                 if self.listeners.remove(&id).is_none() {
                     return Ok(());
                 }
-                Ask::Close(Close { id })
+                WatchCommand::Close(Close { id })
             }
-            Command::Progress { id } => Ask::Progress(Progress { id }),
+            Command::Progress { id } => WatchCommand::Progress(Progress { id }),
         };
-        match requests.try_send(proto::WatchRequest { request: Some(ask) }) {
+        match requests.try_send(proto::WatchRequest { request: Some(watch_command) }) {
             Err(mpsc::error::TrySendError::Full(_)) => Err(Error::disconnected("the server takes no more requests")),
             // A stream that broke is noticed by its reader.
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_come_whole_however_they_were_cut() {
+    fn lines_are_reassembled_from_any_chunking() {
         let text = b"{\"a\":1}\n\n{\"b\":2}\n{\"c\":";
         for size in 1..text.len() {
             let mut lines = Lines::default();

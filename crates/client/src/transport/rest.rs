@@ -36,7 +36,7 @@ const MAX_BODY: usize = 512 << 20;
 /// The timeout of a call whose options specify none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(65);
 /// A watch that is idle for this long is considered dead; servers send a bookmark every minute.
-const WATCH_SILENCE: Duration = Duration::from_secs(330);
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(330);
 /// The events buffered for a slow reader before the connection is paused.
 const BUFFERED_EVENTS: usize = 256;
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -132,35 +132,39 @@ impl Rest {
 
     /// A GET of any path: discovery, logs, health.
     pub(crate) async fn get_path(&self, path: &str, accept: &'static str) -> Result<Bytes, Error> {
-        let answer = timed(CALL_TIMEOUT, self.send(Method::GET, path, accept, None, None)).await?;
-        let (status, body, _) = self.read(answer).await?;
-        if status.is_success() { Ok(body) } else { Err(refused(status, "get", path, &body)) }
+        let response = with_timeout(CALL_TIMEOUT, self.send(Method::GET, path, accept, None, None)).await?;
+        let (status, body, _) = self.read(response).await?;
+        if status.is_success() { Ok(body) } else { Err(status_error(status, "get", path, &body)) }
     }
 
-    async fn read(&self, answer: http::Response<Incoming>) -> Result<(StatusCode, Bytes, Vec<String>), Error> {
-        let (head, body) = answer.into_parts();
+    async fn read(&self, response: http::Response<Incoming>) -> Result<(StatusCode, Bytes, Vec<String>), Error> {
+        let (head, body) = response.into_parts();
         let warnings = warnings(&head.headers);
         let body = Limited::new(body, MAX_BODY).collect().await.map_err(|e| self.unreachable(e))?;
         Ok((head.status, body.to_bytes(), warnings))
     }
 
     async fn exchange(&self, request: &Request, trace: Option<TraceParent>) -> Result<(Bytes, Vec<String>), Error> {
-        let wire = Wire::of(request)?;
+        let wire = HttpRequest::of(request)?;
         let limit = request
             .options
             .get("timeoutSeconds")
             .and_then(Value::as_u64)
             .map_or(CALL_TIMEOUT, |s| Duration::from_secs(s.saturating_add(5)));
         let call = async {
-            let answer = self.send(wire.method, &wire.path, wire.accept, wire.body, trace).await?;
-            self.read(answer).await
+            let response = self.send(wire.method, &wire.path, wire.accept, wire.body, trace).await?;
+            self.read(response).await
         };
-        let (status, body, warnings) = timed(limit, call).await?;
-        if status.is_success() { Ok((body, warnings)) } else { Err(refused(status, request.verb, &wire.path, &body)) }
+        let (status, body, warnings) = with_timeout(limit, call).await?;
+        if status.is_success() {
+            Ok((body, warnings))
+        } else {
+            Err(status_error(status, request.verb, &wire.path, &body))
+        }
     }
 }
 
-async fn timed<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+async fn with_timeout<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     match tokio::time::timeout(limit, call).await {
         Ok(result) => result,
         Err(_) => Err(Error::unreachable("the API server", format!("no response within {} s", limit.as_secs()))),
@@ -179,9 +183,9 @@ fn warnings(headers: &http::HeaderMap) -> Vec<String> {
         .collect()
 }
 
-fn refused(status: StatusCode, verb: &str, path: &str, body: &[u8]) -> Error {
+fn status_error(status: StatusCode, verb: &str, path: &str, body: &[u8]) -> Error {
     match serde_json::from_slice::<Status>(body) {
-        Ok(answer) if answer.code() != 0 => answer.into(),
+        Ok(response) if response.code() != 0 => response.into(),
         _ => {
             let text = String::from_utf8_lossy(&body[..body.len().min(2048)]).trim().to_owned();
             let reason = match status.as_u16() {
@@ -198,14 +202,14 @@ fn refused(status: StatusCode, verb: &str, path: &str, body: &[u8]) -> Error {
 }
 
 /// An HTTP request.
-struct Wire {
+struct HttpRequest {
     method: Method,
     path: String,
     accept: &'static str,
     body: Option<(&'static str, Bytes)>,
 }
 
-impl Wire {
+impl HttpRequest {
     fn of(request: &Request) -> Result<Self, Error> {
         let method = match request.verb {
             "create" => Method::POST,
@@ -329,16 +333,17 @@ impl Transport for Rest {
 
     fn watch<'a>(&'a self, request: &'a Request) -> Reply<'a, WatchStream> {
         Box::pin(async move {
-            let wire = Wire::of(request)?;
-            let answer = timed(CALL_TIMEOUT, self.send(wire.method, &wire.path, wire.accept, None, None)).await?;
-            if !answer.status().is_success() {
-                let (status, body, _) = timed(CALL_TIMEOUT, self.read(answer)).await?;
-                return Err(refused(status, "watch", &wire.path, &body));
+            let wire = HttpRequest::of(request)?;
+            let response =
+                with_timeout(CALL_TIMEOUT, self.send(wire.method, &wire.path, wire.accept, None, None)).await?;
+            if !response.status().is_success() {
+                let (status, body, _) = with_timeout(CALL_TIMEOUT, self.read(response)).await?;
+                return Err(status_error(status, "watch", &wire.path, &body));
             }
             let (send, events) = mpsc::channel(BUFFERED_EVENTS);
             // A panic is logged and ends the stream, and its reader opens another.
             let tasks = Tasks::new(CancellationToken::new());
-            let reader = tasks.spawn("watch", OnPanic::Log, read_watch(answer.into_body(), send));
+            let reader = tasks.spawn("watch", OnPanic::Log, read_watch(response.into_body(), send));
             Ok(WatchStream { events, progress: None, _guard: Some(Box::new(AbortOnDrop(reader))) })
         })
     }
@@ -368,7 +373,7 @@ async fn read_watch(mut body: Incoming, send: mpsc::Sender<Result<RawEvent, Erro
                 return;
             }
         }
-        let frame = match tokio::time::timeout(WATCH_SILENCE, body.frame()).await {
+        let frame = match tokio::time::timeout(WATCH_IDLE_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) => frame,
             Ok(None) => return,
             Ok(Some(Err(error))) => {
@@ -376,7 +381,7 @@ async fn read_watch(mut body: Incoming, send: mpsc::Sender<Result<RawEvent, Erro
                 return;
             }
             Err(_) => {
-                let _ = send.send(Err(Error::disconnected("the server is silent"))).await;
+                let _ = send.send(Err(Error::disconnected("the watch was idle for too long"))).await;
                 return;
             }
         };
@@ -418,7 +423,7 @@ mod tests {
         let mut request = Request::new("patch", &ApiResource::of::<Deployment>(), "default", "web");
         request.subresource = "status".into();
         request.options = json!({"fieldManager": "a b", "force": true, "dryRun": ["All"]});
-        let wire = Wire::of(&request).unwrap();
+        let wire = HttpRequest::of(&request).unwrap();
         assert_eq!(
             wire.path,
             "/apis/apps/v1/namespaces/default/deployments/web/status?dryRun=All&fieldManager=a%20b&force=true"

@@ -8,8 +8,8 @@
 //! A failure prints its seed. To run one seed, or many (10,000 take a few minutes):
 //!
 //! ```text
-//! TRIREME_SEED=4711 cargo test -p trireme-client the_laws_hold -- --nocapture
-//! TRIREME_SEEDS=10000 cargo test -p trireme-client the_laws_hold
+//! TRIREME_SEED=4711 cargo test -p trireme-client invariants_hold -- --nocapture
+//! TRIREME_SEEDS=10000 cargo test -p trireme-client invariants_hold
 //! ```
 
 mod store;
@@ -28,13 +28,13 @@ fn from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-fn live(seed: u64, fenced: bool) -> Outcome {
+fn simulate(seed: u64, fenced: bool) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(world::live(seed, fenced, from_env("TRIREME_SEED").is_some()))
+    runtime.block_on(world::simulate(seed, fenced, from_env("TRIREME_SEED").is_some()))
 }
 
 #[test]
-fn the_laws_hold_for_every_seed() {
+fn invariants_hold_for_every_seed() {
     let seeds = match from_env("TRIREME_SEED") {
         Some(seed) => seed..seed + 1,
         None => 0..from_env("TRIREME_SEEDS").unwrap_or(SEEDS),
@@ -43,34 +43,35 @@ fn the_laws_hold_for_every_seed() {
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                while all.lock().broken.is_none() {
+                while all.lock().violation.is_none() {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= seeds.end {
                         return;
                     }
-                    let story = live(seed, true);
+                    let outcome = simulate(seed, true);
                     let mut all = all.lock();
-                    (all.written, all.refused) = (all.written + story.written, all.refused + story.refused);
-                    all.broken = all.broken.take().or(story.broken.map(|broken| format!("seed {seed}: {broken}")));
+                    (all.written, all.rejected) = (all.written + outcome.written, all.rejected + outcome.rejected);
+                    all.violation =
+                        all.violation.take().or(outcome.violation.map(|violation| format!("seed {seed}: {violation}")));
                 }
             });
         }
     });
     let all = all.into_inner();
-    assert_eq!(all.broken, None, "TRIREME_SEED runs one seed alone");
+    assert_eq!(all.violation, None, "TRIREME_SEED runs one seed alone");
     // Otherwise the simulation tested nothing.
     assert!(all.written > 0, "{all:?}");
-    assert!(seeds.end - seeds.start < 100 || all.refused > 0, "{all:?}");
+    assert!(seeds.end - seeds.start < 100 || all.rejected > 0, "{all:?}");
 }
 
 #[test]
-fn a_store_that_checks_no_fence_is_found_out() {
-    let broken = (0..200).find_map(|seed| live(seed, false).broken).expect("nobody noticed");
-    assert!(broken.contains("is written in epoch"), "{broken}");
+fn detects_a_store_that_ignores_fences() {
+    let violation = (0..200).find_map(|seed| simulate(seed, false).violation).expect("no violation was detected");
+    assert!(violation.contains("is written in epoch"), "{violation}");
 }
 
 #[test]
-fn a_seed_tells_the_same_story_each_time() {
-    let story = || format!("{:?}", live(7, true));
-    assert_eq!(story(), story());
+fn a_seed_is_deterministic() {
+    let outcome = || format!("{:?}", simulate(7, true));
+    assert_eq!(outcome(), outcome());
 }

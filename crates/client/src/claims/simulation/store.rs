@@ -18,29 +18,29 @@ use crate::error::Error;
 #[derive(Debug)]
 pub(super) struct Store {
     revision: i64,
-    pub(super) sight: GroupSnapshot,
+    pub(super) snapshot: GroupSnapshot,
     /// For each key, the epoch and the operation of its last write.
     keys: BTreeMap<usize, (i64, u64)>,
     /// Whether fences are checked. Only a test of the simulation itself turns them off.
     fenced: bool,
-    pub(super) refused: usize,
+    pub(super) rejected: usize,
     pub(super) written: usize,
-    pub(super) broken: Option<String>,
+    pub(super) violation: Option<String>,
 }
 
 /// A request.
 #[derive(Debug, Clone)]
-enum Ask {
-    Divide(u32),
-    Live { worker: Arc<str>, before: i64, keys: Arc<Keys> },
-    Bury { worker: Arc<str>, revision: i64 },
+enum Request {
+    SetShardCount(u32),
+    Renew { worker: Arc<str>, before: i64, keys: Arc<Keys> },
+    DeleteWorker { worker: Arc<str>, revision: i64 },
     Assign(Move),
     Write { key: usize, shard: u32, epoch: i64, work: u64 },
 }
 
 fn conflict() -> Error {
     let leases = GroupResource { group: String::new(), resource: "leases".to_owned() };
-    Status::conflict(&leases, "", "it moved on").into()
+    Status::conflict(&leases, "", "the object has been modified").into()
 }
 
 // === impl Store ===
@@ -49,64 +49,64 @@ impl Store {
     pub(super) fn new(fenced: bool) -> Self {
         Self {
             revision: 0,
-            sight: GroupSnapshot::default(),
+            snapshot: GroupSnapshot::default(),
             keys: BTreeMap::new(),
             fenced,
-            refused: 0,
+            rejected: 0,
             written: 0,
-            broken: None,
+            violation: None,
         }
     }
 
     /// The revision of a shard's lease record.
     pub(super) fn epoch(&self, shard: u32) -> i64 {
-        self.sight.claims.get(&shard).map_or(0, |claim| claim.epoch)
+        self.snapshot.claims.get(&shard).map_or(0, |lease| lease.epoch)
     }
 
-    fn apply(&mut self, ask: &Ask) -> Result<i64, Error> {
+    fn apply(&mut self, request: &Request) -> Result<i64, Error> {
         let next = self.revision + 1;
-        match ask {
-            Ask::Divide(shards) if self.sight.shards.is_none() => self.sight.shards = Some(*shards),
-            Ask::Divide(_) => return Err(conflict()),
-            Ask::Live { worker, before, keys } => {
-                if self.sight.workers.get(worker).map_or(0, |sign| sign.revision) != *before {
+        match request {
+            Request::SetShardCount(shards) if self.snapshot.shards.is_none() => self.snapshot.shards = Some(*shards),
+            Request::SetShardCount(_) => return Err(conflict()),
+            Request::Renew { worker, before, keys } => {
+                if self.snapshot.workers.get(worker).map_or(0, |heartbeat| heartbeat.revision) != *before {
                     return Err(conflict());
                 }
-                self.sight
+                self.snapshot
                     .workers
                     .insert(worker.clone(), Heartbeat { revision: next, keys: keys.clone(), ..Heartbeat::default() });
             }
-            Ask::Bury { worker, revision } => {
-                let found = self.sight.workers.get(worker).map_or(0, |sign| sign.revision);
+            Request::DeleteWorker { worker, revision } => {
+                let found = self.snapshot.workers.get(worker).map_or(0, |heartbeat| heartbeat.revision);
                 if *revision > 0 && found > 0 && found != *revision {
                     return Err(conflict());
                 }
-                self.sight.workers.remove(worker);
+                self.snapshot.workers.remove(worker);
             }
-            Ask::Assign(to) => {
-                let before = self.sight.claims.get(&to.shard);
-                let vacant = before.is_none_or(|before| !self.sight.workers.contains_key(&before.holder));
+            Request::Assign(to) => {
+                let before = self.snapshot.claims.get(&to.shard);
+                let vacant = before.is_none_or(|before| !self.snapshot.workers.contains_key(&before.holder));
                 if self.epoch(to.shard) != to.before.as_ref().map_or(0, |before| before.epoch) || to.vacant && !vacant {
                     return Err(conflict());
                 }
                 let record = Record { holder: to.to.clone(), epoch: next, since: None, keys: to.keys, moves: 0 };
-                self.sight.claims.insert(to.shard, record);
+                self.snapshot.claims.insert(to.shard, record);
             }
-            Ask::Write { key, shard, epoch, work } => {
-                let claim = self.epoch(*shard);
-                if self.fenced && claim != *epoch {
-                    self.refused += 1;
+            Request::Write { key, shard, epoch, work } => {
+                let lease = self.epoch(*shard);
+                if self.fenced && lease != *epoch {
+                    self.rejected += 1;
                     return Err(conflict());
                 }
                 let (last, after) = self.keys.insert(*key, (*epoch, *work)).unwrap_or_default();
-                let wrong = if claim != *epoch || last > *epoch {
-                    Some(format!("after {last}, while the claim of shard {shard} is at {claim}"))
+                let wrong = if lease != *epoch || last > *epoch {
+                    Some(format!("after {last}, while the claim of shard {shard} is at {lease}"))
                 } else {
                     // An aborted write may still be in flight.
                     (last == *epoch && after > *work).then(|| format!("by work {work} after {after}"))
                 };
                 if let Some(wrong) = wrong {
-                    self.broken.get_or_insert(format!("key {key} is written in epoch {epoch} {wrong}"));
+                    self.violation.get_or_insert(format!("key {key} is written in epoch {epoch} {wrong}"));
                 }
                 self.written += 1;
             }
@@ -118,80 +118,80 @@ impl Store {
 
 /// A worker's connection to the store. While it is faulty, requests and responses are lost, delayed or duplicated.
 #[derive(Debug, Clone)]
-pub(super) struct Line {
+pub(super) struct Connection {
     pub(super) store: Arc<Mutex<Store>>,
     pub(super) random: Arc<Mutex<StdRng>>,
-    pub(super) rough: Arc<Mutex<bool>>,
+    pub(super) faulty: Arc<Mutex<bool>>,
 }
 
-impl Line {
+impl Connection {
     /// The longest one-way delay of a faulty connection.
-    pub(super) const ROUGH: Duration = Duration::from_millis(1500);
+    pub(super) const MAX_FAULTY_DELAY: Duration = Duration::from_millis(1500);
 
-    fn delay(&self, most: Duration) -> Duration {
-        most.mul_f64(self.random.lock().random_range(0.0..1.0))
+    fn delay(&self, max_delay: Duration) -> Duration {
+        max_delay.mul_f64(self.random.lock().random_range(0.0..1.0))
     }
 
-    async fn carry<T>(&self, apply: impl FnOnce(&mut Store) -> T) -> Result<T, Error> {
-        if !*self.rough.lock() {
+    async fn transmit<T>(&self, apply: impl FnOnce(&mut Store) -> T) -> Result<T, Error> {
+        if !*self.faulty.lock() {
             let (delay, late) = (self.delay(Duration::from_millis(30)), self.random.lock().random_bool(0.5));
             if late {
-                let answer = apply(&mut self.store.lock());
+                let response = apply(&mut self.store.lock());
                 tokio::time::sleep(delay).await;
-                return Ok(answer);
+                return Ok(response);
             }
             tokio::time::sleep(delay).await;
             return Ok(apply(&mut self.store.lock()));
         }
-        tokio::time::sleep(self.delay(Self::ROUGH)).await;
-        let fate = self.random.lock().random_range(0..10);
-        if fate < 3 {
+        tokio::time::sleep(self.delay(Self::MAX_FAULTY_DELAY)).await;
+        let roll = self.random.lock().random_range(0..10);
+        if roll < 3 {
             return Err(Error::disconnected("the request got lost"));
         }
-        let answer = apply(&mut self.store.lock());
-        tokio::time::sleep(self.delay(Self::ROUGH)).await;
-        if fate < 6 { Err(Error::disconnected("the answer got lost")) } else { Ok(answer) }
+        let response = apply(&mut self.store.lock());
+        tokio::time::sleep(self.delay(Self::MAX_FAULTY_DELAY)).await;
+        if roll < 6 { Err(Error::disconnected("the response was lost")) } else { Ok(response) }
     }
 
-    async fn ask(&self, ask: Ask) -> Result<i64, Error> {
-        if *self.rough.lock() && self.random.lock().random_bool(0.2) {
+    async fn request(&self, request: Request) -> Result<i64, Error> {
+        if *self.faulty.lock() && self.random.lock().random_bool(0.2) {
             // A duplicate arrives later, whatever has happened to its sender.
-            let (late, store, ask) = (self.delay(Self::ROUGH * 10), self.store.clone(), ask.clone());
+            let (late, store, request) = (self.delay(Self::MAX_FAULTY_DELAY * 10), self.store.clone(), request.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(late).await;
-                let _ = store.lock().apply(&ask);
+                let _ = store.lock().apply(&request);
             });
         }
-        self.carry(|store| store.apply(&ask)).await?
+        self.transmit(|store| store.apply(&request)).await?
     }
 
     /// A controller's write of a key. Once sent, it arrives even if the caller has stopped waiting.
     pub(super) async fn write(&self, key: usize, hold: &Hold, work: u64) -> Result<(), Error> {
-        let ask = Ask::Write { key, shard: hold.shard(), epoch: hold.epoch(), work };
-        let line = self.clone();
-        let sent = tokio::spawn(async move { line.carry(|store| store.apply(&ask)).await? });
+        let request = Request::Write { key, shard: hold.shard(), epoch: hold.epoch(), work };
+        let connection = self.clone();
+        let sent = tokio::spawn(async move { connection.transmit(|store| store.apply(&request)).await? });
         sent.await.map_err(Error::disconnected)?.map(drop)
     }
 }
 
-impl Records for Line {
-    async fn look(&self) -> Result<GroupSnapshot, Error> {
-        self.carry(|store| store.sight.clone()).await
+impl Records for Connection {
+    async fn list(&self) -> Result<GroupSnapshot, Error> {
+        self.transmit(|store| store.snapshot.clone()).await
     }
 
-    async fn divide(&self, shards: u32) -> Result<(), Error> {
-        self.ask(Ask::Divide(shards)).await.map(drop)
+    async fn set_shard_count(&self, shards: u32) -> Result<(), Error> {
+        self.request(Request::SetShardCount(shards)).await.map(drop)
     }
 
-    async fn live(&self, worker: &Arc<str>, before: i64, keys: &Arc<Keys>) -> Result<i64, Error> {
-        self.ask(Ask::Live { worker: worker.clone(), before, keys: keys.clone() }).await
+    async fn renew(&self, worker: &Arc<str>, before: i64, keys: &Arc<Keys>) -> Result<i64, Error> {
+        self.request(Request::Renew { worker: worker.clone(), before, keys: keys.clone() }).await
     }
 
-    async fn bury(&self, worker: &Arc<str>, revision: i64) -> Result<(), Error> {
-        self.ask(Ask::Bury { worker: worker.clone(), revision }).await.map(drop)
+    async fn delete_worker(&self, worker: &Arc<str>, revision: i64) -> Result<(), Error> {
+        self.request(Request::DeleteWorker { worker: worker.clone(), revision }).await.map(drop)
     }
 
     async fn assign(&self, to: &Move) -> Result<i64, Error> {
-        self.ask(Ask::Assign(to.clone())).await
+        self.request(Request::Assign(to.clone())).await
     }
 }

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::store::{Line, Store};
+use super::store::{Connection, Store};
 use crate::claims::manager::LeaseManager;
 use crate::claims::protocol::{Protocol, Trigger};
 use crate::claims::{Settings, ShardLease};
@@ -50,14 +50,14 @@ impl FreezeSwitch {
 /// A process that can freeze.
 struct Freezable<F> {
     process: Pin<Box<F>>,
-    frost: FreezeSwitch,
+    freeze: FreezeSwitch,
 }
 
 impl<F: Future> Future for Freezable<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let mut state = self.frost.0.lock();
+        let mut state = self.freeze.0.lock();
         if state.0 {
             state.1 = Some(context.waker().clone());
             return Poll::Pending;
@@ -69,33 +69,36 @@ impl<F: Future> Future for Freezable<F> {
 
 /// A worker's process.
 struct Worker {
-    claim: ShardLease,
-    line: Line,
-    frost: FreezeSwitch,
+    lease: ShardLease,
+    connection: Connection,
+    freeze: FreezeSwitch,
     shutdown: CancellationToken,
     process: JoinHandle<()>,
     /// Since when it has been healthy.
-    well_since: Instant,
+    healthy_since: Instant,
 }
 
 impl Worker {
-    fn start(identity: usize, shards: u32, line: Line) -> Self {
+    fn start(identity: usize, shards: u32, connection: Connection) -> Self {
         let settings = Settings::sharded("test", shards, "").duration(DURATION);
         let identity: Arc<str> = format!("w_{identity}").into();
         let shutdown = CancellationToken::new();
-        let (claim, shared) = ShardLease::new(&settings.names, identity.clone(), shards, &shutdown);
-        let manager = LeaseManager::new(line.clone(), &settings, identity, shared);
-        let work = shutdown.clone().run_until_cancelled_owned(work(claim.clone(), line.clone()));
-        let frost = FreezeSwitch::default();
-        let process = Freezable { process: Box::pin(join(run(manager), work)), frost: frost.clone() };
+        let (lease, shared) = ShardLease::new(&settings.names, identity.clone(), shards, &shutdown);
+        let manager = LeaseManager::new(connection.clone(), &settings, identity, shared);
+        let work = shutdown.clone().run_until_cancelled_owned(work(lease.clone(), connection.clone()));
+        let freeze = FreezeSwitch::default();
+        let process = Freezable { process: Box::pin(join(run(manager), work)), freeze: freeze.clone() };
         let process = tokio::spawn(async move {
             process.await;
         });
-        Self { claim, line, frost, shutdown, process, well_since: Instant::now() }
+        Self { lease, connection, freeze, shutdown, process, healthy_since: Instant::now() }
     }
 
-    fn is_well(&self) -> bool {
-        !self.frost.is_on() && !*self.line.rough.lock() && !self.shutdown.is_cancelled() && !self.process.is_finished()
+    fn is_healthy(&self) -> bool {
+        !self.freeze.is_on()
+            && !*self.connection.faulty.lock()
+            && !self.shutdown.is_cancelled()
+            && !self.process.is_finished()
     }
 }
 
@@ -112,19 +115,19 @@ async fn run(mut protocol: impl Protocol) {
 }
 
 /// Simulates controllers, which write keys in the held shards.
-async fn work(claim: ShardLease, line: Line) {
+async fn work(lease: ShardLease, connection: Connection) {
     for work in 1.. {
-        let (pause, key, effort) = {
-            let mut random = line.random.lock();
+        let (pause, key, work_millis) = {
+            let mut random = connection.random.lock();
             // Some operations outlast a handover's timeout.
-            let effort = if random.random_bool(0.1) { 4000 } else { 20 };
-            (random.random_range(100..1500), random.random_range(0..KEYS), random.random_range(0..effort))
+            let work_millis = if random.random_bool(0.1) { 4000 } else { 20 };
+            (random.random_range(100..1500), random.random_range(0..KEYS), random.random_range(0..work_millis))
         };
         sleep(Duration::from_millis(pause)).await;
-        let Some(hold) = claim.enter(&format!("team-{key}")) else { continue };
+        let Some(hold) = lease.enter(&format!("team-{key}")) else { continue };
         let write = async {
-            sleep(Duration::from_millis(effort)).await;
-            line.write(key, &hold, work).await
+            sleep(Duration::from_millis(work_millis)).await;
+            connection.write(key, &hold, work).await
         };
         let written = tokio::select! {
             biased;
@@ -132,7 +135,7 @@ async fn work(claim: ShardLease, line: Line) {
             () = hold.lost() => continue,
         };
         if written.is_err() {
-            claim.doubt();
+            lease.doubt();
         }
     }
 }
@@ -140,9 +143,9 @@ async fn work(claim: ShardLease, line: Line) {
 /// The result of a simulation.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    pub(super) broken: Option<String>,
+    pub(super) violation: Option<String>,
     pub(super) written: usize,
-    pub(super) refused: usize,
+    pub(super) rejected: usize,
 }
 
 /// A shard as it was seen last.
@@ -150,7 +153,7 @@ pub(super) struct Outcome {
 struct ShardObservation {
     epoch: i64,
     /// The revision of its holder's Lease.
-    sign: i64,
+    heartbeat: i64,
     last: Instant,
 }
 
@@ -161,24 +164,24 @@ struct World {
     workers: Vec<Worker>,
     started: usize,
     /// When each shard last had a live holder.
-    cared: BTreeMap<u32, ShardObservation>,
-    broken: Option<String>,
-    born: Instant,
+    ownership: BTreeMap<u32, ShardObservation>,
+    violation: Option<String>,
+    started_at: Instant,
     /// Whether to print the events.
-    told: bool,
+    verbose: bool,
 }
 
 /// Prints an event, if that is enabled.
-macro_rules! tell {
+macro_rules! log_event {
     ($world:expr, $($text:tt)*) => {
-        if $world.told {
-            println!("{:8.2} s: {}", $world.born.elapsed().as_secs_f64(), format_args!($($text)*));
+        if $world.verbose {
+            println!("{:8.2} s: {}", $world.started_at.elapsed().as_secs_f64(), format_args!($($text)*));
         }
     };
 }
 
 /// Runs a simulation: a period of faults, and then one without, in which everything must converge.
-pub(super) async fn live(seed: u64, fenced: bool, told: bool) -> Outcome {
+pub(super) async fn simulate(seed: u64, fenced: bool, verbose: bool) -> Outcome {
     let store = Arc::new(Mutex::new(Store::new(fenced)));
     let mut random = StdRng::seed_from_u64(seed);
     let shards = random.random_range(1..=8);
@@ -189,19 +192,19 @@ pub(super) async fn live(seed: u64, fenced: bool, told: bool) -> Outcome {
         shards,
         workers: Vec::new(),
         started: 0,
-        cared: BTreeMap::new(),
-        broken: None,
-        born: Instant::now(),
-        told,
+        ownership: BTreeMap::new(),
+        violation: None,
+        started_at: Instant::now(),
+        verbose,
     };
     world.start();
-    let trouble = world.chance(2..12);
-    for _ in 0..trouble {
-        world.trouble();
-        let pause = world.chance(100..12_000);
+    let faults = world.random_in(2..12);
+    for _ in 0..faults {
+        world.inject_fault();
+        let pause = world.random_in(100..12_000);
         world.watch(Duration::from_millis(pause)).await;
     }
-    world.calm();
+    world.clear_faults();
     // A frozen worker must expire first, and then the shards move one by one.
     world.watch(DURATION * 2 + SLACK + SAMPLE * shards * 4).await;
     world.settled();
@@ -209,36 +212,36 @@ pub(super) async fn live(seed: u64, fenced: bool, told: bool) -> Outcome {
 }
 
 impl World {
-    fn chance(&self, of: std::ops::Range<u64>) -> u64 {
+    fn random_in(&self, of: std::ops::Range<u64>) -> u64 {
         self.random.lock().random_range(of)
     }
 
     fn start(&mut self) {
-        let line = Line { store: self.store.clone(), random: self.random.clone(), rough: Arc::default() };
+        let connection = Connection { store: self.store.clone(), random: self.random.clone(), faulty: Arc::default() };
         self.started += 1;
-        self.workers.push(Worker::start(self.started, self.shards, line));
-        tell!(self, "w_{} starts", self.started);
+        self.workers.push(Worker::start(self.started, self.shards, connection));
+        log_event!(self, "w_{} starts", self.started);
     }
 
     /// Injects a random fault.
-    fn trouble(&mut self) {
-        let what = self.chance(0..10);
+    fn inject_fault(&mut self) {
+        let what = self.random_in(0..10);
         if self.workers.is_empty() || what < 3 && self.workers.len() < WORKERS {
             return self.start();
         }
-        let which = self.chance(0..self.workers.len() as u64) as usize;
+        let which = self.random_in(0..self.workers.len() as u64) as usize;
         let worker = &self.workers[which];
-        let is = ["freezes or thaws", "gets into rough weather or out of it", "ends", "crashes"];
-        tell!(self, "{} {}", worker.claim.identity(), is[[0, 0, 0, 0, 0, 1, 1, 2, 3, 3][what as usize]]);
+        let is = ["freezes or thaws", "loses or regains a reliable connection", "shuts down", "crashes"];
+        log_event!(self, "{} {}", worker.lease.identity(), is[[0, 0, 0, 0, 0, 1, 1, 2, 3, 3][what as usize]]);
         match what {
-            0..=4 => worker.frost.set(!worker.frost.is_on()),
+            0..=4 => worker.freeze.set(!worker.freeze.is_on()),
             5 | 6 => {
-                let mut rough = worker.line.rough.lock();
-                *rough = !*rough;
+                let mut faulty = worker.connection.faulty.lock();
+                *faulty = !*faulty;
             }
             7 => {
                 // It shuts down gracefully, which a frozen worker could not.
-                worker.frost.set(false);
+                worker.freeze.set(false);
                 worker.shutdown.cancel();
             }
             _ => {
@@ -248,13 +251,13 @@ impl World {
         }
     }
 
-    fn calm(&mut self) {
-        tell!(self, "there is peace");
+    fn clear_faults(&mut self) {
+        log_event!(self, "all faults are cleared");
         for worker in &self.workers {
-            worker.frost.set(false);
-            *worker.line.rough.lock() = false;
+            worker.freeze.set(false);
+            *worker.connection.faulty.lock() = false;
         }
-        if !self.workers.iter().any(Worker::is_well) {
+        if !self.workers.iter().any(Worker::is_healthy) {
             self.start();
         }
     }
@@ -262,51 +265,55 @@ impl World {
     /// Advances time while checking the invariants.
     async fn watch(&mut self, time: Duration) {
         let until = Instant::now() + time;
-        while Instant::now() < until && self.broken.is_none() {
+        while Instant::now() < until && self.violation.is_none() {
             sleep(SAMPLE).await;
-            self.look();
+            self.check_ownership();
         }
     }
 
     /// Checks that no shard has been unowned for too long while a healthy worker exists.
-    fn look(&mut self) {
+    fn check_ownership(&mut self) {
         let now = Instant::now();
         self.workers.retain(|worker| !worker.process.is_finished());
-        for worker in self.workers.iter_mut().filter(|worker| !worker.is_well()) {
+        for worker in self.workers.iter_mut().filter(|worker| !worker.is_healthy()) {
             // Until the last call on the faulty connection has finished.
-            worker.well_since = if *worker.line.rough.lock() { now + Line::ROUGH * 2 } else { now };
+            worker.healthy_since =
+                if *worker.connection.faulty.lock() { now + Connection::MAX_FAULTY_DELAY * 2 } else { now };
         }
         let limit = DURATION + SLACK + SAMPLE;
-        let somebody = self.workers.iter().any(|worker| now.duration_since(worker.well_since) > limit);
+        let has_healthy_worker = self.workers.iter().any(|worker| now.duration_since(worker.healthy_since) > limit);
         let store = self.store.lock();
         for shard in 0..self.shards {
-            let (epoch, holder) = store.sight.claims.get(&shard).map_or((0, ""), |claim| (claim.epoch, &claim.holder));
-            let sign = store.sight.workers.get(holder).map_or(0, |sign| sign.revision);
-            let cared = self.cared.entry(shard).or_insert(ShardObservation { epoch: 0, sign: 0, last: now });
-            if cared.epoch != epoch {
-                tell!(self, "shard {shard} is {holder}'s in epoch {epoch}");
+            let (epoch, holder) =
+                store.snapshot.claims.get(&shard).map_or((0, ""), |lease| (lease.epoch, &lease.holder));
+            let heartbeat = store.snapshot.workers.get(holder).map_or(0, |heartbeat| heartbeat.revision);
+            let ownership =
+                self.ownership.entry(shard).or_insert(ShardObservation { epoch: 0, heartbeat: 0, last: now });
+            if ownership.epoch != epoch {
+                log_event!(self, "shard {shard} is {holder}'s in epoch {epoch}");
             }
-            let holds = |worker: &Worker| !worker.frost.is_on() && worker.claim.holdings().goes_on(shard, epoch);
+            let holds = |worker: &Worker| !worker.freeze.is_on() && worker.lease.holdings().is_current(shard, epoch);
             // A failed worker's renewals may arrive late, and the others cannot tell.
-            let lives = sign > cared.sign && !self.workers.iter().any(|w| w.claim.identity() == holder && w.is_well());
-            if cared.epoch != epoch || lives || self.workers.iter().any(holds) {
-                cared.last = now;
-            } else if somebody && now.duration_since(cared.last) > limit {
-                self.broken = Some(format!("shard {shard} is left out for {:?}", now.duration_since(cared.last)));
+            let renewed = heartbeat > ownership.heartbeat
+                && !self.workers.iter().any(|w| w.lease.identity() == holder && w.is_healthy());
+            if ownership.epoch != epoch || renewed || self.workers.iter().any(holds) {
+                ownership.last = now;
+            } else if has_healthy_worker && now.duration_since(ownership.last) > limit {
+                self.violation = Some(format!("shard {shard} is unowned for {:?}", now.duration_since(ownership.last)));
             }
-            (cared.epoch, cared.sign) = (epoch, sign);
+            (ownership.epoch, ownership.heartbeat) = (epoch, heartbeat);
         }
     }
 
     /// Checks that all shards are held, and evenly.
     fn settled(&mut self) {
-        if self.broken.is_some() {
+        if self.violation.is_some() {
             return;
         }
-        let counts: Vec<usize> = self.workers.iter().map(|worker| worker.claim.holdings().iter().count()).collect();
+        let counts: Vec<usize> = self.workers.iter().map(|worker| worker.lease.holdings().iter().count()).collect();
         let (most, least) = (counts.iter().max().unwrap_or(&0), counts.iter().min().unwrap_or(&0));
         if counts.iter().sum::<usize>() != self.shards as usize || most - least > 1 {
-            self.broken = Some(format!("{} shards are not shared out in the end: {counts:?}", self.shards));
+            self.violation = Some(format!("{} shards are unevenly assigned at the end: {counts:?}", self.shards));
         }
     }
 
@@ -315,6 +322,10 @@ impl World {
             worker.process.abort();
         }
         let store = self.store.lock();
-        Outcome { broken: store.broken.clone().or(self.broken), written: store.written, refused: store.refused }
+        Outcome {
+            violation: store.violation.clone().or(self.violation),
+            written: store.written,
+            rejected: store.rejected,
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The REST door of the server in memory.
+//! The REST endpoint of the fake server.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use trireme_machinery::status::Status;
 
-use crate::fake::{Ask, Fake, Shards};
+use crate::fake::{ApiRequest, FakeServer, Shards};
 
 type Body = BoxBody<Bytes, Infallible>;
 
-pub(crate) async fn serve(fake: Fake) -> SocketAddr {
+pub(crate) async fn serve(fake: FakeServer) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -27,7 +27,7 @@ pub(crate) async fn serve(fake: Fake) -> SocketAddr {
             tokio::spawn(async move {
                 let service = service_fn(move |request| {
                     let fake = fake.clone();
-                    async move { Ok::<_, Infallible>(answer(&fake, request).await) }
+                    async move { Ok::<_, Infallible>(handle_http(&fake, request).await) }
                 });
                 let _ =
                     hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
@@ -37,16 +37,16 @@ pub(crate) async fn serve(fake: Fake) -> SocketAddr {
     address
 }
 
-fn whole(code: u16, value: &Value) -> http::Response<Body> {
+fn json_response(code: u16, value: &Value) -> http::Response<Body> {
     let body = Full::new(Bytes::from(serde_json::to_vec(value).unwrap())).boxed();
     http::Response::builder().status(code).body(body).unwrap()
 }
 
 fn failure(status: &Status) -> http::Response<Body> {
-    whole(status.code(), &serde_json::to_value(status).unwrap())
+    json_response(status.code(), &serde_json::to_value(status).unwrap())
 }
 
-async fn answer(fake: &Fake, request: http::Request<Incoming>) -> http::Response<Body> {
+async fn handle_http(fake: &FakeServer, request: http::Request<Incoming>) -> http::Response<Body> {
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     let body: Value = serde_json::from_slice(&body).unwrap_or(Value::Null);
@@ -55,27 +55,27 @@ async fn answer(fake: &Fake, request: http::Request<Incoming>) -> http::Response
     let mut parts: Vec<&str> = url.path().trim_matches('/').split('/').collect();
     parts.drain(..if parts[0] == "api" { 2 } else { 3 });
     let authorization = head.headers.get("authorization").and_then(|a| a.to_str().ok()).unwrap_or_default();
-    let mut ask = Ask { authorization: authorization.to_owned(), ..Ask::default() };
+    let mut api_request = ApiRequest { authorization: authorization.to_owned(), ..ApiRequest::default() };
     if parts[0] == "namespaces" && parts.len() > 2 {
-        ask.namespace = parts[1].into();
+        api_request.namespace = parts[1].into();
         parts.drain(..2);
     }
-    ask.resource = parts[0].into();
-    ask.name = parts.get(1).copied().unwrap_or_default().into();
-    ask.subresource = parts.get(2).copied().unwrap_or_default().into();
-    match (head.method.as_str(), ask.name.is_empty()) {
+    api_request.resource = parts[0].into();
+    api_request.name = parts.get(1).copied().unwrap_or_default().into();
+    api_request.subresource = parts.get(2).copied().unwrap_or_default().into();
+    match (head.method.as_str(), api_request.name.is_empty()) {
         ("GET", true) if query.contains_key("watch") => {
             fake.open().await;
-            return watch(fake.clone(), ask.resource, &query);
+            return watch(fake.clone(), api_request.resource, &query);
         }
         ("GET", true) => {
             let shards = Shards::of(query.get("shardSelector").map(String::as_str));
-            let (items, revision) = fake.answer_list(&ask.resource, &ask.namespace, &shards).await;
+            let (items, revision) = fake.serve_list(&api_request.resource, &api_request.namespace, &shards).await;
             let items: Vec<Value> = items.into_iter().map(|(object, _)| object).collect();
-            return whole(200, &json!({"metadata": {"resourceVersion": revision.to_string()}, "items": items}));
+            return json_response(200, &json!({"metadata": {"resourceVersion": revision.to_string()}, "items": items}));
         }
         (method, _) => {
-            ask.verb = match method {
+            api_request.verb = match method {
                 "POST" => "create",
                 "PUT" => "update",
                 "PATCH" => "patch",
@@ -85,26 +85,27 @@ async fn answer(fake: &Fake, request: http::Request<Incoming>) -> http::Response
             .into();
         }
     }
-    if ask.verb == "get" {
-        fake.dawdle().await;
+    if api_request.verb == "get" {
+        fake.delay_get().await;
     }
-    if ask.verb == "delete" {
-        ask.options = body
+    if api_request.verb == "delete" {
+        api_request.options = body
     } else {
-        ask.body = body
+        api_request.body = body
     }
-    match fake.handle(ask) {
-        Ok((object, _)) => whole(200, &object),
+    match fake.handle(api_request) {
+        Ok((object, _)) => json_response(200, &object),
         Err(status) => failure(&status),
     }
 }
 
-fn watch(fake: Fake, resource: String, query: &HashMap<String, String>) -> http::Response<Body> {
+fn watch(fake: FakeServer, resource: String, query: &HashMap<String, String>) -> http::Response<Body> {
     let mut seen: i64 = query["resourceVersion"].parse().unwrap();
     let shards = Shards::of(query.get("shardSelector").map(String::as_str));
     let (send, receive) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
     tokio::spawn(async move {
-        let (mut changed, mut cut, mut held) = (fake.changed.subscribe(), fake.cut.subscribe(), fake.held.subscribe());
+        let (mut changed, mut disconnect, mut held) =
+            (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.held.subscribe());
         loop {
             let _ = held.wait_for(|held| *held != Some(resource.as_str())).await;
             changed.mark_unchanged();
@@ -120,7 +121,7 @@ fn watch(fake: Fake, resource: String, query: &HashMap<String, String>) -> http:
                     continue;
                 }
                 let text = Bytes::from(format!("{line}\n"));
-                // Cut in two, to be put together again.
+                // Split the line, so that the client must reassemble it.
                 let middle = text.len() / 2;
                 for part in [text.slice(..middle), text.slice(middle..)] {
                     if send.send(Ok(Frame::data(part))).await.is_err() {
@@ -134,7 +135,7 @@ fn watch(fake: Fake, resource: String, query: &HashMap<String, String>) -> http:
             }
             tokio::select! {
                 _ = changed.changed() => {}
-                _ = cut.changed() => return,
+                _ = disconnect.changed() => return,
                 () = send.closed() => return,
             }
         }

@@ -1,4 +1,4 @@
-//! The gRPC door of the server in memory.
+//! The gRPC endpoint of the fake server.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -12,19 +12,19 @@ use tonic::{Request, Response, Status, Streaming};
 use trireme_proto::resources::v1 as proto;
 use trireme_proto::resources::v1::resources_server::{Resources, ResourcesServer};
 use trireme_proto::resources::v1::watch_event::Type;
-use trireme_proto::resources::v1::watch_request::Request as Wish;
+use trireme_proto::resources::v1::watch_request::Request as Command;
 
-use crate::fake::{Ask, Fake, Shards, revision_of};
+use crate::fake::{ApiRequest, FakeServer, Shards, revision_of};
 
-pub(crate) async fn serve(fake: Fake) -> SocketAddr {
+pub(crate) async fn serve(fake: FakeServer) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let server = tonic::transport::Server::builder().add_service(ResourcesServer::new(Door(fake)));
+    let server = tonic::transport::Server::builder().add_service(ResourcesServer::new(Service(fake)));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     address
 }
 
-struct Door(Fake);
+struct Service(FakeServer);
 
 type Boxed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -33,8 +33,8 @@ fn failure(status: &trireme_machinery::status::Status) -> Status {
     Status::with_details(tonic::Code::Aborted, status.message.clone(), details.into())
 }
 
-fn ask(request: proto::Request, trace: String) -> Ask {
-    Ask {
+fn convert(request: proto::Request, trace: String) -> ApiRequest {
+    ApiRequest {
         verb: request.verb,
         resource: request.resource,
         namespace: request.namespace,
@@ -65,17 +65,17 @@ fn cause(trace: &str) -> Option<proto::Cause> {
 }
 
 #[tonic::async_trait]
-impl Resources for Door {
+impl Resources for Service {
     type ListStream = Boxed<proto::ListChunk>;
     type WatchStream = Boxed<proto::WatchEvent>;
 
     async fn r#do(&self, request: Request<proto::Request>) -> Result<Response<proto::Answer>, Status> {
         let trace = request.metadata().get("traceparent").and_then(|t| t.to_str().ok()).unwrap_or_default().to_owned();
-        let shown =
+        let authorization =
             request.metadata().get("authorization").and_then(|a| a.to_str().ok()).unwrap_or_default().to_owned();
-        let mut ask = ask(request.into_inner(), trace);
-        ask.authorization = shown;
-        let (object, revision) = self.0.handle(ask).map_err(|s| failure(&s))?;
+        let mut api_request = convert(request.into_inner(), trace);
+        api_request.authorization = authorization;
+        let (object, revision) = self.0.handle(api_request).map_err(|s| failure(&s))?;
         let body = serde_json::to_vec(&object).unwrap().into();
         Ok(Response::new(proto::Answer { body, revision, code: 200, ..Default::default() }))
     }
@@ -83,7 +83,7 @@ impl Resources for Door {
     async fn list(&self, request: Request<proto::Request>) -> Result<Response<Self::ListStream>, Status> {
         let request = request.into_inner();
         let shards = shards(&request);
-        let (items, revision) = self.0.answer_list(&request.resource, &request.namespace, &shards).await;
+        let (items, revision) = self.0.serve_list(&request.resource, &request.namespace, &shards).await;
         let mut chunks: Vec<_> = items
             .chunks(2)
             .map(|items| proto::ListChunk {
@@ -115,10 +115,11 @@ impl Resources for Door {
 
 type Out = mpsc::Sender<Result<proto::WatchEvent, Status>>;
 
-async fn follow(fake: Fake, mut wishes: Streaming<proto::WatchRequest>, out: Out) {
-    let (mut changed, mut cut, mut held) = (fake.changed.subscribe(), fake.cut.subscribe(), fake.held.subscribe());
+async fn follow(fake: FakeServer, mut requests: Streaming<proto::WatchRequest>, out: Out) {
+    let (mut changed, mut disconnect, mut held) =
+        (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.held.subscribe());
     let mut open: HashMap<u64, (String, i64, Shards)> = HashMap::new();
-    let mut asked: Vec<u64> = Vec::new();
+    let mut awaiting_progress: Vec<u64> = Vec::new();
     loop {
         let hold = *held.borrow_and_update();
         changed.mark_unchanged();
@@ -128,10 +129,10 @@ async fn follow(fake: Fake, mut wishes: Streaming<proto::WatchRequest>, out: Out
             }
         }
         open.retain(|_, (_, seen, _)| *seen >= 0);
-        for id in std::mem::take(&mut asked) {
+        for id in std::mem::take(&mut awaiting_progress) {
             let Some((resource, seen, shards)) = open.get_mut(&id) else { continue };
             if hold == Some(resource.as_str()) {
-                asked.push(id);
+                awaiting_progress.push(id);
                 continue;
             }
             let revision = fake.revision();
@@ -144,19 +145,19 @@ async fn follow(fake: Fake, mut wishes: Streaming<proto::WatchRequest>, out: Out
             }
         }
         tokio::select! {
-            wish = wishes.message() => match wish {
-                Ok(Some(wish)) => match wish.request {
-                    Some(Wish::Open(wish)) => {
-                        let selection = wish.selection.unwrap();
+            command = requests.message() => match command {
+                Ok(Some(command)) => match command.request {
+                    Some(Command::Open(command)) => {
+                        let selection = command.selection.unwrap();
                         let options: Value = serde_json::from_slice(&selection.options).unwrap();
                         let from = options["resourceVersion"].as_str().unwrap().parse().unwrap();
                         let shards = shards(&selection);
-                        open.insert(wish.id, (selection.resource, from, shards));
+                        open.insert(command.id, (selection.resource, from, shards));
                     }
-                    Some(Wish::Close(wish)) => { open.remove(&wish.id); }
-                    Some(Wish::Progress(wish)) => {
-                        asked.push(wish.id);
-                        fake.asked();
+                    Some(Command::Close(command)) => { open.remove(&command.id); }
+                    Some(Command::Progress(command)) => {
+                        awaiting_progress.push(command.id);
+                        fake.count_progress_request();
                     }
                     None => {}
                 },
@@ -164,7 +165,7 @@ async fn follow(fake: Fake, mut wishes: Streaming<proto::WatchRequest>, out: Out
             },
             _ = changed.changed() => {}
             _ = held.changed() => {}
-            _ = cut.changed() => {
+            _ = disconnect.changed() => {
                 let _ = out.send(Err(Status::unavailable("cut"))).await;
                 return;
             }
@@ -172,7 +173,7 @@ async fn follow(fake: Fake, mut wishes: Streaming<proto::WatchRequest>, out: Out
     }
 }
 
-async fn send_new(fake: &Fake, id: u64, resource: &str, seen: &mut i64, shards: &Shards, out: &Out) -> bool {
+async fn send_new(fake: &FakeServer, id: u64, resource: &str, seen: &mut i64, shards: &Shards, out: &Out) -> bool {
     let events = match fake.since(*seen, resource) {
         Ok((events, _)) => events,
         Err(status) => {
@@ -182,22 +183,22 @@ async fn send_new(fake: &Fake, id: u64, resource: &str, seen: &mut i64, shards: 
             return out.send(Ok(event)).await.is_ok();
         }
     };
-    for happening in events {
-        let kind = match happening.kind {
+    for change in events {
+        let kind = match change.kind {
             "ADDED" => Type::Added,
             "MODIFIED" => Type::Modified,
             _ => Type::Deleted,
         };
-        *seen = happening.revision;
-        if !shards.hold(resource, &happening.object) {
+        *seen = change.revision;
+        if !shards.hold(resource, &change.object) {
             continue;
         }
         let event = proto::WatchEvent {
             id,
             r#type: kind.into(),
-            object: serde_json::to_vec(&happening.object).unwrap().into(),
-            revision: happening.revision,
-            cause: cause(&happening.cause),
+            object: serde_json::to_vec(&change.object).unwrap().into(),
+            revision: change.revision,
+            cause: cause(&change.cause),
         };
         if out.send(Ok(event)).await.is_err() {
             return false;

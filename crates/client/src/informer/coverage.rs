@@ -14,11 +14,11 @@ use crate::claims::Holdings;
 pub(super) const UNSYNCED: i64 = -1;
 
 /// A shard and its epoch.
-pub(super) type Since = (u32, i64);
+pub(super) type ShardEpoch = (u32, i64);
 
 /// The shards that an informer has listed, and their revisions.
 #[derive(Debug)]
-pub(super) struct Cover {
+pub(super) struct Coverage {
     /// The holdings that the shards belong to.
     held: Arc<Holdings>,
     shards: BTreeMap<u32, Listed>,
@@ -33,17 +33,17 @@ struct Listed {
     revision: i64,
 }
 
-impl Cover {
+impl Coverage {
     pub(super) fn new(held: Arc<Holdings>) -> Self {
         Self { held, shards: BTreeMap::new(), revision: UNSYNCED }
     }
 
     /// The cover of an informer that has listed the `covered` shards and watched them up to `revision`.
     pub(super) fn resume(covered: Arc<Holdings>, revision: i64) -> Self {
-        let shards: Vec<Since> = covered.iter().collect();
-        let mut cover = Self::new(covered);
-        cover.list(&shards, revision);
-        cover
+        let shards: Vec<ShardEpoch> = covered.iter().collect();
+        let mut coverage = Self::new(covered);
+        coverage.list(&shards, revision);
+        coverage
     }
 
     /// Whether there is no shard to list or watch.
@@ -56,7 +56,7 @@ impl Cover {
     }
 
     /// The shards, each with the epoch in which it was listed.
-    pub(super) fn shards(&self) -> impl Iterator<Item = Since> {
+    pub(super) fn shards(&self) -> impl Iterator<Item = ShardEpoch> {
         self.shards.iter().map(|(shard, listed)| (*shard, listed.epoch))
     }
 
@@ -76,29 +76,29 @@ impl Cover {
     }
 
     /// Whether the shard is held in this epoch, or is being handed over.
-    pub(super) fn wants(&self, (shard, epoch): &Since) -> bool {
+    pub(super) fn wants(&self, (shard, epoch): &ShardEpoch) -> bool {
         self.held.kept(*shard) == Some(*epoch)
     }
 
     /// The shards that are held and have not been listed yet.
-    pub(super) fn missing(&self) -> Vec<Since> {
+    pub(super) fn missing(&self) -> Vec<ShardEpoch> {
         self.held.iter().filter(|(shard, _)| !self.shards.contains_key(shard)).collect()
     }
 
     /// The listed and the missing shards.
-    pub(super) fn all(&self) -> Vec<Since> {
+    pub(super) fn all(&self) -> Vec<ShardEpoch> {
         self.shards().chain(self.missing()).collect()
     }
 
     /// The shard selector for a request, or `None` for everything.
-    pub(super) fn selector(&self, shards: &[Since]) -> Option<Selector> {
+    pub(super) fn selector(&self, shards: &[ShardEpoch]) -> Option<Selector> {
         let ranges = shards.iter().map(|(shard, _)| self.held.range(*shard)).collect::<Vec<_>>();
         Some(Selector::from(ranges)).filter(|selector| *selector != Selector::from(Range::EVERYTHING))
     }
 
     /// The shard of a partition key.
-    pub(super) fn shard_of(&self, place: &str) -> u32 {
-        self.held.shard_of(place)
+    pub(super) fn shard_of(&self, partition_key: &str) -> u32 {
+        self.held.shard_of(partition_key)
     }
 
     pub(super) fn has(&self, shard: u32) -> bool {
@@ -111,7 +111,7 @@ impl Cover {
     }
 
     /// Records that these shards were listed at a revision. The watch must then be reopened.
-    pub(super) fn list(&mut self, shards: &[Since], revision: i64) {
+    pub(super) fn list(&mut self, shards: &[ShardEpoch], revision: i64) {
         for listed in self.shards.values_mut() {
             listed.revision = listed.revision.max(self.revision);
         }
@@ -120,7 +120,7 @@ impl Cover {
     }
 
     /// Records that the watch has reached a revision.
-    pub(super) fn pass(&mut self, revision: i64) {
+    pub(super) fn advance(&mut self, revision: i64) {
         self.revision = self.revision.max(revision);
     }
 }
@@ -129,46 +129,46 @@ impl Cover {
 mod tests {
     use super::*;
 
-    fn held(shards: &[Since]) -> Arc<Holdings> {
+    fn held(shards: &[ShardEpoch]) -> Arc<Holdings> {
         Arc::new(Holdings::new(4, shards.iter().copied()))
     }
 
     #[test]
-    fn a_shard_that_comes_stands_by_itself() {
-        let mut cover = Cover::new(held(&[(0, 5)]));
-        assert_eq!((cover.missing(), cover.revision()), (vec![(0, 5)], UNSYNCED));
-        cover.list(&[(0, 5)], 10);
-        cover.pass(20);
-        assert!(!cover.hold(held(&[(0, 5), (2, 12)])));
-        assert_eq!(cover.missing(), [(2, 12)]);
+    fn a_new_shard_has_its_own_revision() {
+        let mut coverage = Coverage::new(held(&[(0, 5)]));
+        assert_eq!((coverage.missing(), coverage.revision()), (vec![(0, 5)], UNSYNCED));
+        coverage.list(&[(0, 5)], 10);
+        coverage.advance(20);
+        assert!(!coverage.hold(held(&[(0, 5), (2, 12)])));
+        assert_eq!(coverage.missing(), [(2, 12)]);
         // The watch advanced during the list.
-        cover.pass(30);
-        cover.list(&[(2, 12)], 15);
-        assert_eq!(cover.revision(), 15, "the next watch starts where the new one stands");
-        assert!(!cover.is_new(0, 25) && !cover.is_new(0, 30) && cover.is_new(0, 31));
-        assert!(!cover.is_new(2, 15) && cover.is_new(2, 16) && !cover.is_new(3, 99));
-        cover.pass(40);
-        cover.list(&[(1, 13)], 50);
-        assert_eq!(cover.revision(), 40);
-        assert!(!cover.is_new(2, 40) && cover.is_new(2, 41));
+        coverage.advance(30);
+        coverage.list(&[(2, 12)], 15);
+        assert_eq!(coverage.revision(), 15, "the next watch starts at the new shard's revision");
+        assert!(!coverage.is_new(0, 25) && !coverage.is_new(0, 30) && coverage.is_new(0, 31));
+        assert!(!coverage.is_new(2, 15) && coverage.is_new(2, 16) && !coverage.is_new(3, 99));
+        coverage.advance(40);
+        coverage.list(&[(1, 13)], 50);
+        assert_eq!(coverage.revision(), 40);
+        assert!(!coverage.is_new(2, 40) && coverage.is_new(2, 41));
     }
 
     #[test]
-    fn a_shard_that_is_held_anew_is_listed_anew() {
-        let mut cover = Cover::new(held(&[(0, 5), (1, 6)]));
-        cover.list(&[(0, 5), (1, 6)], 10);
-        assert!(cover.hold(held(&[(0, 11), (1, 6)])));
-        assert_eq!((cover.missing(), cover.all()), (vec![(0, 11)], vec![(1, 6), (0, 11)]));
+    fn a_reacquired_shard_is_relisted() {
+        let mut coverage = Coverage::new(held(&[(0, 5), (1, 6)]));
+        coverage.list(&[(0, 5), (1, 6)], 10);
+        assert!(coverage.hold(held(&[(0, 11), (1, 6)])));
+        assert_eq!((coverage.missing(), coverage.all()), (vec![(0, 11)], vec![(1, 6), (0, 11)]));
         // With another shard count, the same number covers different keys.
-        assert!(cover.hold(Arc::new(Holdings::new(8, [(1, 6)]))));
-        assert_eq!((cover.has(1), cover.missing()), (false, vec![(1, 6)]));
+        assert!(coverage.hold(Arc::new(Holdings::new(8, [(1, 6)]))));
+        assert_eq!((coverage.has(1), coverage.missing()), (false, vec![(1, 6)]));
     }
 
     #[test]
-    fn a_server_is_asked_for_parts_only() {
-        let cover = Cover::new(held(&[]));
-        assert!(cover.selector(&[(0, 1), (1, 1), (2, 1), (3, 1)]).is_none());
-        assert!(cover.selector(&[(2, 1)]).is_some_and(|selector| !selector.holds("")));
-        assert!(Cover::new(Arc::new(Holdings::new(1, []))).selector(&[(0, 1)]).is_none());
+    fn a_selector_is_used_only_for_a_subset_of_shards() {
+        let coverage = Coverage::new(held(&[]));
+        assert!(coverage.selector(&[(0, 1), (1, 1), (2, 1), (3, 1)]).is_none());
+        assert!(coverage.selector(&[(2, 1)]).is_some_and(|selector| !selector.holds("")));
+        assert!(Coverage::new(Arc::new(Holdings::new(1, []))).selector(&[(0, 1)]).is_none());
     }
 }

@@ -28,7 +28,7 @@ struct Seen {
     unchanged_since: Instant,
 }
 
-// === impl Silences ===
+// === impl ExpiryTracker ===
 
 impl ExpiryTracker {
     /// A worker expires after `duration` without a renewal, or after its own Lease's duration if that is longer.
@@ -36,47 +36,48 @@ impl ExpiryTracker {
         Self { duration, seen: BTreeMap::new(), last: None }
     }
 
-    /// Records a read of all Leases that was sent at `asked` and returned at `answered`.
+    /// Records a read of all Leases that was sent at `sent_at` and returned at `received_at`.
     pub(super) fn read<'a>(
         &mut self,
         leases: impl IntoIterator<Item = (&'a Arc<str>, &'a Heartbeat)>,
-        asked: Instant,
-        answered: Instant,
+        sent_at: Instant,
+        received_at: Instant,
     ) {
-        if self.last.is_some_and(|(_, last)| answered.saturating_duration_since(last) > self.duration / 4) {
+        if self.last.is_some_and(|(_, last)| received_at.saturating_duration_since(last) > self.duration / 4) {
             self.seen.clear();
         }
-        self.last = Some((asked, answered));
+        self.last = Some((sent_at, received_at));
         let mut before = std::mem::take(&mut self.seen);
-        for (worker, sign) in leases {
-            let unchanged = before.remove(worker).filter(|seen| seen.revision == sign.revision);
-            let duration = self.duration.max(sign.duration);
-            let seen = unchanged.unwrap_or(Seen { revision: sign.revision, duration, unchanged_since: answered });
+        for (worker, heartbeat) in leases {
+            let unchanged = before.remove(worker).filter(|seen| seen.revision == heartbeat.revision);
+            let duration = self.duration.max(heartbeat.duration);
+            let seen =
+                unchanged.unwrap_or(Seen { revision: heartbeat.revision, duration, unchanged_since: received_at });
             self.seen.insert(worker.clone(), seen);
         }
     }
 
     /// How long the worker had not renewed, as of the last read.
-    pub(super) fn silent(&self, worker: &str) -> Duration {
+    pub(super) fn since_renewal(&self, worker: &str) -> Duration {
         match (self.seen.get(worker), self.last) {
             // The result was current at some time after the read was sent.
-            (Some(seen), Some((asked, _))) => asked.saturating_duration_since(seen.unchanged_since),
+            (Some(seen), Some((sent_at, _))) => sent_at.saturating_duration_since(seen.unchanged_since),
             _ => Duration::ZERO,
         }
     }
 
     /// Whether the worker has expired.
-    pub(super) fn is_gone(&self, worker: &str) -> bool {
-        self.seen.get(worker).is_some_and(|seen| self.silent(worker) >= seen.duration)
+    pub(super) fn is_expired(&self, worker: &str) -> bool {
+        self.seen.get(worker).is_some_and(|seen| self.since_renewal(worker) >= seen.duration)
     }
 
     /// When the worker's Lease was first seen in its current version.
-    pub(super) fn heard(&self, worker: &str) -> Option<Instant> {
+    pub(super) fn last_renewed(&self, worker: &str) -> Option<Instant> {
         self.seen.get(worker).map(|seen| seen.unchanged_since)
     }
 
     /// The next expiry, if no worker renews.
-    pub(super) fn next_gone(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn next_expiry(&self, now: Instant) -> Option<Instant> {
         self.seen.values().map(|seen| seen.unchanged_since + seen.duration).filter(|gone| *gone > now).min()
     }
 }
@@ -89,26 +90,26 @@ mod tests {
 
     struct Watcher {
         start: Instant,
-        silences: ExpiryTracker,
+        expiry_tracker: ExpiryTracker,
         worker: Arc<str>,
     }
 
     impl Watcher {
         fn new() -> Self {
-            Self { start: Instant::now(), silences: ExpiryTracker::new(DURATION), worker: "a".into() }
+            Self { start: Instant::now(), expiry_tracker: ExpiryTracker::new(DURATION), worker: "a".into() }
         }
 
         /// Reads the worker's Lease between two times in seconds, and returns how long it had not been renewed.
-        fn read(&mut self, revision: i64, asked: u64, answered: u64) -> u64 {
-            let sign = Heartbeat { revision, ..Heartbeat::default() };
+        fn read(&mut self, revision: i64, sent_at: u64, received_at: u64) -> u64 {
+            let heartbeat = Heartbeat { revision, ..Heartbeat::default() };
             let at = |seconds| self.start + Duration::from_secs(seconds);
-            self.silences.read([(&self.worker, &sign)], at(asked), at(answered));
-            self.silences.silent("a").as_secs()
+            self.expiry_tracker.read([(&self.worker, &heartbeat)], at(sent_at), at(received_at));
+            self.expiry_tracker.since_renewal("a").as_secs()
         }
     }
 
     #[test]
-    fn a_worker_that_renews_is_never_gone() {
+    fn a_renewing_worker_never_expires() {
         let mut watcher = Watcher::new();
         for second in 0..20 {
             assert!(watcher.read(i64::try_from(second / 2).unwrap() + 1, second, second) <= 2);
@@ -116,20 +117,20 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_over_close_reads() {
+    fn expires_over_continuous_reads() {
         let mut watcher = Watcher::new();
         for second in 0..8 {
             assert_eq!(watcher.read(7, second, second), second);
-            assert!(!watcher.silences.is_gone("a"));
+            assert!(!watcher.expiry_tracker.is_expired("a"));
         }
-        assert_eq!(watcher.silences.next_gone(watcher.start), Some(watcher.start + DURATION));
+        assert_eq!(watcher.expiry_tracker.next_expiry(watcher.start), Some(watcher.start + DURATION));
         watcher.read(7, 8, 8);
-        assert!(watcher.silences.is_gone("a") && !watcher.silences.is_gone("b"));
-        assert_eq!(watcher.silences.next_gone(watcher.start + DURATION), None);
+        assert!(watcher.expiry_tracker.is_expired("a") && !watcher.expiry_tracker.is_expired("b"));
+        assert_eq!(watcher.expiry_tracker.next_expiry(watcher.start + DURATION), None);
     }
 
     #[test]
-    fn a_frozen_reader_counts_anew() {
+    fn a_gap_between_reads_resets_expiry() {
         let mut watcher = Watcher::new();
         watcher.read(7, 0, 0);
         assert_eq!(watcher.read(7, 3600, 3600), 0);
@@ -137,17 +138,17 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_answer_counts_from_its_question() {
+    fn a_slow_read_counts_from_when_it_was_sent() {
         let mut watcher = Watcher::new();
         watcher.read(7, 0, 0);
         assert_eq!(watcher.read(7, 1, 2), 1);
     }
 
     #[test]
-    fn who_was_not_there_counts_anew() {
+    fn a_recreated_lease_resets_expiry() {
         let mut watcher = Watcher::new();
         watcher.read(7, 0, 0);
-        watcher.silences.read([], watcher.start, watcher.start);
+        watcher.expiry_tracker.read([], watcher.start, watcher.start);
         assert_eq!(watcher.read(7, 1, 1), 0);
     }
 }
