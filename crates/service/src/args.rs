@@ -163,7 +163,7 @@ fn flag_name(word: &str) -> Option<String> {
 
 fn parse_ratio(text: &str) -> Result<f64, String> {
     let ratio = text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
-    ratio.ok_or_else(|| format!("{text:?} is no part of all: 0 to 1"))
+    ratio.ok_or_else(|| format!("{text:?} is not a ratio between 0 and 1"))
 }
 
 /// Parses a duration in upstream's flag format: `40s`, `1m30s`, `500ms`, `1.5h`, `0`.
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_file_is_said() {
+    fn an_invalid_config_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("flags.yaml");
         let line = || vec![OsString::from("x"), OsString::from("--config"), file.clone().into()];

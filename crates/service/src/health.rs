@@ -13,10 +13,10 @@ use tokio_util::sync::CancellationToken;
 use crate::pages::Page;
 
 /// The timeout of a check.
-const LIMIT: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Answer = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
-type Check = Arc<dyn Fn() -> Answer + Send + Sync>;
+type CheckFuture = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+type Check = Arc<dyn Fn() -> CheckFuture + Send + Sync>;
 
 /// The endpoints that include a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +127,9 @@ impl Health {
 
 impl Entry {
     async fn run(&self) -> Result<(), String> {
-        tokio::time::timeout(LIMIT, (self.check)()).await.unwrap_or_else(|_| Err(format!("no answer in {LIMIT:?}")))
+        tokio::time::timeout(CHECK_TIMEOUT, (self.check)())
+            .await
+            .unwrap_or_else(|_| Err(format!("timed out after {CHECK_TIMEOUT:?}")))
     }
 }
 
@@ -210,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_words_of_upstream() {
+    async fn output_matches_upstream() {
         let shutdown = CancellationToken::new();
         let health = Health::new(shutdown.clone());
         let etcd = health.flag("etcd", Scope::Live);

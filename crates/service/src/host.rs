@@ -6,14 +6,14 @@ use std::path::Path;
 use crate::Error;
 
 /// The kernel's hostname file.
-const NAME: &str = "/proc/sys/kernel/hostname";
+const HOSTNAME_FILE: &str = "/proc/sys/kernel/hostname";
 
 /// The hostname, unmodified. It is never empty, because Leases and traces use it to identify instances.
 ///
 /// # Errors
 /// The hostname cannot be read or is not set.
 pub fn hostname() -> Result<String, Error> {
-    named(Path::new(NAME))
+    read_hostname(Path::new(HOSTNAME_FILE))
 }
 
 /// The node name: `--hostname-override` if given, or else the hostname. It is lowercased, as in every Kubernetes
@@ -29,13 +29,11 @@ pub fn node_name(given: Option<&str>) -> Result<String, Error> {
     Ok(name.to_lowercase())
 }
 
-fn named(path: &Path) -> Result<String, Error> {
+fn read_hostname(path: &Path) -> Result<String, Error> {
     let name = std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_path_buf(), source })?;
     match name.trim() {
         // The kernel's default when no hostname is set.
-        "" | "(none)" => {
-            Err(Error::Content { path: path.to_path_buf(), reason: "this machine has no name".to_owned() })
-        }
+        "" | "(none)" => Err(Error::Content { path: path.to_path_buf(), reason: "the hostname is not set".to_owned() }),
         name => Ok(name.to_owned()),
     }
 }
@@ -46,14 +44,14 @@ fn named(path: &Path) -> Result<String, Error> {
 pub fn reachable_address(named: Option<IpAddr>, bound: IpAddr) -> Option<IpAddr> {
     let named = named.filter(|address| !address.is_unspecified());
     let listens = || (!bound.is_unspecified() && !bound.is_loopback()).then_some(bound);
-    named.or_else(listens).or_else(|| way_out(bound))
+    named.or_else(listens).or_else(|| default_source_address(bound))
 }
 
 /// The source address for remote destinations of the same family. Connecting only selects a route and sends nothing.
-fn way_out(family: IpAddr) -> Option<IpAddr> {
-    let (here, far) = if family.is_ipv4() { ("0.0.0.0:0", "192.0.2.1:9") } else { ("[::]:0", "[2001:db8::1]:9") };
-    let socket = UdpSocket::bind(here).ok()?;
-    socket.connect(far).ok()?;
+fn default_source_address(family: IpAddr) -> Option<IpAddr> {
+    let (local, remote) = if family.is_ipv4() { ("0.0.0.0:0", "192.0.2.1:9") } else { ("[::]:0", "[2001:db8::1]:9") };
+    let socket = UdpSocket::bind(local).ok()?;
+    socket.connect(remote).ok()?;
     let address = socket.local_addr().ok()?.ip();
     (!address.is_unspecified() && !address.is_loopback()).then_some(address)
 }
@@ -68,10 +66,10 @@ mod tests {
     fn a_machine_without_a_name_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("hostname");
-        assert!(matches!(named(&file), Err(Error::Read { .. })));
+        assert!(matches!(read_hostname(&file), Err(Error::Read { .. })));
         for (text, name) in [("node-1\n", Some("node-1")), ("\n", None), ("(none)\n", None)] {
             std::fs::write(&file, text).unwrap();
-            assert_eq!(named(&file).ok().as_deref(), name);
+            assert_eq!(read_hostname(&file).ok().as_deref(), name);
         }
         assert!(!hostname().unwrap().is_empty());
     }

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn null_is_nothing() {
+    fn null_is_treated_as_omitted() {
         let text =
             b"{clusters: null, users: [{name: a, user: {token: null, exec: null, username: b}}], preferences: {}}";
         let file = File::parse(text).unwrap();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn data_goes_before_a_file() {
+    fn inline_data_takes_precedence_over_a_file() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("ca"), "of the file").unwrap();
         let given = |data: &str, file: &str| either(data, file, dir.path());

@@ -23,19 +23,19 @@ use tokio_util::sync::CancellationToken;
 use trireme_telemetry::spans::Recent;
 
 use crate::access::Guard;
+use crate::evicting_tasks::EvictingTasks;
 use crate::health::Health;
-use crate::newest::Newest;
 use crate::process;
 use crate::tls::CertificateDer;
 
 /// The maximum number of connections; beyond it, the oldest is closed.
-const CONNECTIONS: usize = 256;
+const MAX_CONNECTIONS: usize = 256;
 /// The maximum number of concurrent readers of metrics and spans, which are large. Health checks need no slot.
-const READERS: usize = 64;
+const MAX_READERS: usize = 64;
 /// The timeout for the TLS handshake and the request headers.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the request and the whole response.
-const LIFE: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The prefix of the endpoints that expose object names.
 const DEBUG: &str = "/debug/";
 
@@ -65,12 +65,12 @@ impl Page {
     }
 }
 
-type Make = Arc<dyn Fn() -> Page + Send + Sync>;
+type Render = Arc<dyn Fn() -> Page + Send + Sync>;
 
 /// A service's additional endpoints under `/debug/`, with the same access rules as its metrics. Clones share them.
 #[derive(Clone, Default)]
 pub struct Own {
-    pages: Arc<RwLock<BTreeMap<&'static str, Make>>>,
+    pages: Arc<RwLock<BTreeMap<&'static str, Render>>>,
 }
 
 impl std::fmt::Debug for Own {
@@ -81,13 +81,13 @@ impl std::fmt::Debug for Own {
 
 impl Own {
     /// Adds `/debug/<name>`, which is rendered on every request.
-    pub fn add(&self, name: &'static str, make: impl Fn() -> Page + Send + Sync + 'static) {
-        self.pages.write().insert(name, Arc::new(make));
+    pub fn add(&self, name: &'static str, render: impl Fn() -> Page + Send + Sync + 'static) {
+        self.pages.write().insert(name, Arc::new(render));
     }
 
     fn answer(&self, path: &str) -> Option<Page> {
-        let make = self.pages.read().get(path.strip_prefix(DEBUG)?).cloned()?;
-        Some(make())
+        let render = self.pages.read().get(path.strip_prefix(DEBUG)?).cloned()?;
+        Some(render())
     }
 }
 
@@ -131,8 +131,8 @@ fn spans(query: &str) -> Page {
 
 /// Serves the endpoints until `shutdown`, with TLS if given.
 pub async fn serve(listener: TcpListener, tls: Option<Tls>, health: Health, own: Own, shutdown: CancellationToken) {
-    let mut connections = Newest::new(CONNECTIONS);
-    let readers = Arc::new(Semaphore::new(READERS));
+    let mut connections = EvictingTasks::new(MAX_CONNECTIONS);
+    let readers = Arc::new(Semaphore::new(MAX_READERS));
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -149,10 +149,10 @@ pub async fn serve(listener: TcpListener, tls: Option<Tls>, health: Health, own:
         };
         let (tls, shutdown) = (tls.clone(), shutdown.clone());
         let (health, own, readers) = (health.clone(), own.clone(), Arc::clone(&readers));
-        let visit = Visit { health, own, known: true, judge: None, readers, slot: Arc::default() };
+        let state = ConnectionState { health, own, trusted: true, authorization: None, readers, slot: Arc::default() };
         connections.spawn(async move {
             tokio::select! {
-                () = connection(stream, peer, tls, visit) => {}
+                () = connection(stream, peer, tls, state) => {}
                 () = shutdown.cancelled() => {}
             }
         });
@@ -161,32 +161,32 @@ pub async fn serve(listener: TcpListener, tls: Option<Tls>, health: Health, own:
 
 /// The state for serving one connection.
 #[derive(Clone)]
-struct Visit {
+struct ConnectionState {
     health: Health,
     own: Own,
     /// Whether the client may read the private endpoints.
-    known: bool,
+    trusted: bool,
     /// The guard and the client's certificate chain.
-    judge: Option<(Guard, Arc<[CertificateDer<'static>]>)>,
+    authorization: Option<(Guard, Arc<[CertificateDer<'static>]>)>,
     readers: Arc<Semaphore>,
     /// The connection's reader slot for large responses, held until it closes.
     slot: Arc<OnceLock<OwnedSemaphorePermit>>,
 }
 
-async fn connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, mut visit: Visit) {
+async fn connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, mut state: ConnectionState) {
     let served = async {
         let Some(Tls { config, guard }) = tls else {
-            visit.known = stream.local_addr().is_ok_and(|local| of_this_machine(peer.ip(), local.ip()));
-            return http(stream, visit).await;
+            state.trusted = stream.local_addr().is_ok_and(|local| is_local(peer.ip(), local.ip()));
+            return http(stream, state).await;
         };
         let stream = tokio::time::timeout(TIMEOUT, TlsAcceptor::from(config).accept(stream))
             .await
             .map_err(|_| "TLS handshake timed out".to_owned())?
             .map_err(|error| error.to_string())?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        visit.known = guard.is_some() || !chain.is_empty();
-        visit.judge = guard.map(|guard| (guard, Arc::from(chain)));
-        http(stream, visit).await
+        state.trusted = guard.is_some() || !chain.is_empty();
+        state.authorization = guard.map(|guard| (guard, Arc::from(chain)));
+        http(stream, state).await
     };
     if let Err(error) = served.await {
         tracing::debug!(%peer, error, "health or metrics connection failed");
@@ -195,46 +195,46 @@ async fn connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, mut v
 
 /// Without TLS clients cannot authenticate, so metrics and spans, which expose object names, are served only to this
 /// host.
-fn of_this_machine(peer: IpAddr, local: IpAddr) -> bool {
+fn is_local(peer: IpAddr, local: IpAddr) -> bool {
     peer.is_loopback() || peer == local
 }
 
 /// Serves one request. There is no keep-alive, because the timeout runs from the start of the connection.
-async fn http<I>(stream: I, visit: Visit) -> Result<(), String>
+async fn http<I>(stream: I, state: ConnectionState) -> Result<(), String>
 where
     I: AsyncRead + AsyncWrite + Unpin,
 {
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-        let visit = visit.clone();
-        async move { Ok::<_, Infallible>(respond(&request, &visit).await) }
+        let state = state.clone();
+        async move { Ok::<_, Infallible>(respond(&request, &state).await) }
     });
     let served = hyper::server::conn::http1::Builder::new()
         .keep_alive(false)
         .timer(hyper_util::rt::TokioTimer::new())
         .header_read_timeout(TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
-    match tokio::time::timeout(LIFE, served).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, served).await {
         Ok(served) => served.map_err(|error| error.to_string()),
-        Err(_) => Err("it took too long".to_owned()),
+        Err(_) => Err("request timed out".to_owned()),
     }
 }
 
-async fn respond(request: &Request<hyper::body::Incoming>, visit: &Visit) -> Response<Full<Bytes>> {
+async fn respond(request: &Request<hyper::body::Incoming>, state: &ConnectionState) -> Response<Full<Bytes>> {
     let path = request.uri().path();
     let query = request.uri().query().unwrap_or("");
     let private = path == "/metrics" || path.starts_with(DEBUG);
-    let page = if let Some(refusal) = visit.refusal(request).await {
-        refusal
+    let page = if let Some(denial) = state.denial(request).await {
+        denial
     } else if request.method() != Method::GET && request.method() != Method::HEAD {
         Page::text(405, "method not allowed\n")
-    } else if private && !visit.known {
-        Page::text(403, "this page needs a client certificate, or over plain HTTP a caller on this machine\n")
-    } else if private && !visit.takes_slot() {
-        Page::text(503, "too many clients read this page\n")
-    } else if let Some(page) = visit.own.answer(path) {
+    } else if private && !state.trusted {
+        Page::text(403, "this endpoint requires a client certificate, or a local client over plain HTTP\n")
+    } else if private && !state.acquire_slot() {
+        Page::text(503, "too many concurrent requests for this endpoint\n")
+    } else if let Some(page) = state.own.answer(path) {
         page
     } else {
-        answer(&visit.health, path, query).await.unwrap_or_else(|| Page::text(404, "404 page not found\n"))
+        answer(&state.health, path, query).await.unwrap_or_else(|| Page::text(404, "404 page not found\n"))
     };
     let body = if request.method() == Method::HEAD { String::new() } else { page.body };
     let mut response = Response::new(Full::new(Bytes::from(body)));
@@ -245,14 +245,14 @@ async fn respond(request: &Request<hyper::body::Incoming>, visit: &Visit) -> Res
     response
 }
 
-impl Visit {
+impl ConnectionState {
     /// Returns the guard's error response if it denies the request.
-    async fn refusal(&self, request: &Request<hyper::body::Incoming>) -> Option<Page> {
-        let (guard, chain) = self.judge.as_ref()?;
-        guard.refusal(chain, request.method(), request.uri().path(), request.headers()).await
+    async fn denial(&self, request: &Request<hyper::body::Incoming>) -> Option<Page> {
+        let (guard, chain) = self.authorization.as_ref()?;
+        guard.denial(chain, request.method(), request.uri().path(), request.headers()).await
     }
 
-    fn takes_slot(&self) -> bool {
+    fn acquire_slot(&self) -> bool {
         let Ok(slot) = Arc::clone(&self.readers).try_acquire_owned() else { return false };
         self.slot.set(slot).is_ok()
     }
@@ -266,61 +266,61 @@ mod tests {
 
     use super::*;
 
-    fn visit(readers: &Arc<Semaphore>) -> Visit {
+    fn connection_state(readers: &Arc<Semaphore>) -> ConnectionState {
         let health = Health::new(CancellationToken::new());
-        Visit {
+        ConnectionState {
             health,
             own: Own::default(),
-            known: true,
-            judge: None,
+            trusted: true,
+            authorization: None,
             readers: Arc::clone(readers),
             slot: Arc::default(),
         }
     }
 
     #[test]
-    fn over_plain_http_only_this_machine_reads_what_names_objects() {
-        let is = |peer: &str, local: &str| of_this_machine(peer.parse().unwrap(), local.parse().unwrap());
+    fn recognizes_local_clients() {
+        let is = |peer: &str, local: &str| is_local(peer.parse().unwrap(), local.parse().unwrap());
         assert!(is("127.0.0.1", "127.0.0.1") && is("10.200.1.1", "10.200.1.1") && is("::1", "::1"));
         assert!(!is("10.244.0.7", "10.200.1.1") && !is("192.0.2.1", "0.0.0.0"));
     }
 
     /// Sends a request over a connection that buffers 64 bytes of the response until the client reads.
-    async fn ask(path: &str, readers: &Arc<Semaphore>) -> DuplexStream {
+    async fn send_request(path: &str, readers: &Arc<Semaphore>) -> DuplexStream {
         let (mut client, server) = tokio::io::duplex(64);
-        tokio::spawn(http(server, visit(readers)));
+        tokio::spawn(http(server, connection_state(readers)));
         client.write_all(format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes()).await.unwrap();
         client
     }
 
     async fn read(mut client: DuplexStream) -> String {
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     #[tokio::test]
-    async fn readers_that_sleep_keep_nobody_from_health() {
+    async fn stalled_readers_do_not_block_health_checks() {
         let readers = Arc::new(Semaphore::new(2));
-        let mut asleep = Vec::new();
+        let mut stalled = Vec::new();
         for _ in 0..2 {
-            let mut client = ask("/metrics", &readers).await;
+            let mut client = send_request("/metrics", &readers).await;
             // Read one byte, to be sure that the response has started.
             client.read_u8().await.unwrap();
-            asleep.push(client);
+            stalled.push(client);
         }
-        assert!(read(ask("/metrics", &readers).await).await.starts_with("HTTP/1.1 503 "));
-        assert!(read(ask("/livez", &readers).await).await.ends_with("\r\n\r\nok"));
-        drop(asleep);
+        assert!(read(send_request("/metrics", &readers).await).await.starts_with("HTTP/1.1 503 "));
+        assert!(read(send_request("/livez", &readers).await).await.ends_with("\r\n\r\nok"));
+        drop(stalled);
         // Their slots are released when their connections close.
         assert!(tokio::time::timeout(TIMEOUT, readers.acquire_many(2)).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_is_read_in_time_or_not_at_all() {
+    async fn a_slow_reader_times_out() {
         let readers = Arc::new(Semaphore::new(1));
         let (mut client, server) = tokio::io::duplex(64);
-        let served = tokio::spawn(http(server, visit(&readers)));
+        let served = tokio::spawn(http(server, connection_state(&readers)));
         client.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
         // The client reads very slowly, one byte at a time.
         let reading = async {
@@ -328,7 +328,7 @@ mod tests {
                 tokio::time::sleep(TIMEOUT / 2).await;
             }
         };
-        tokio::time::timeout(2 * LIFE, reading).await.unwrap_err();
+        tokio::time::timeout(2 * RESPONSE_TIMEOUT, reading).await.unwrap_err();
         assert!(served.is_finished());
         assert!(served.await.unwrap().is_err());
         assert_eq!(readers.available_permits(), 1);

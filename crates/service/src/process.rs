@@ -74,7 +74,7 @@ fn max_files() -> Option<f64> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_kernel_answers() {
+    fn exports_process_metrics() {
         let page = super::metrics();
         for name in
             ["process_cpu_seconds_total", "process_resident_memory_bytes", "process_open_fds", "process_threads"]

@@ -54,7 +54,7 @@ impl Harness {
         Fut: Future<Output = anyhow::Result<()>>,
     {
         let name = self.name;
-        stack::with_room(name, || self.block_on(service))
+        stack::with_large_stack(name, || self.block_on(service))
             .unwrap_or_else(|error| complain(name, &Error::Runtime(error).into()))
     }
 
@@ -94,17 +94,17 @@ impl Harness {
             Err(error) => return complain(self.name, &error.into()),
         };
         log_panics();
-        if let Err(error) = crate::limits::open_files() {
+        if let Err(error) = crate::limits::raise_open_file_limit() {
             tracing::warn!(%error, "failed to raise the open file limit");
         }
         let context = Context::new(self.name, self.args);
-        let now = match watch_signals(&context) {
-            Ok(now) => now,
+        let force_exit = match watch_signals(&context) {
+            Ok(force_exit) => force_exit,
             Err(error) => return complain(self.name, &error.into()),
         };
-        tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "{} starts", self.name);
+        tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting {}", self.name);
 
-        let outcome = supervise(&context, &now, service(context.clone())).await;
+        let outcome = supervise(&context, &force_exit, service(context.clone())).await;
         telemetry.shutdown().await;
         outcome
     }
@@ -113,17 +113,17 @@ impl Harness {
 /// Runs the service to completion, and then waits for its tasks.
 async fn supervise(
     context: &Context,
-    now: &CancellationToken,
+    force_exit: &CancellationToken,
     service: impl Future<Output = anyhow::Result<()>>,
 ) -> ExitCode {
     let limit = context.args.shutdown_timeout;
-    let asked = Cell::new(None);
+    let shutdown_started = Cell::new(None);
     let deadline = async {
         context.shutdown.cancelled().await;
-        asked.set(Some(Instant::now()));
+        shutdown_started.set(Some(Instant::now()));
         tokio::select! {
             () = tokio::time::sleep(limit) => {}
-            () = now.cancelled() => {}
+            () = force_exit.cancelled() => {}
         }
     };
     let mut code = ExitCode::SUCCESS;
@@ -135,10 +135,10 @@ async fn supervise(
         () = deadline => tracing::warn!("{} did not exit within {limit:?}", context.name),
     }
     context.shutdown.cancel();
-    if !now.is_cancelled() {
-        let spent = asked.get().map_or(Duration::ZERO, |asked| asked.elapsed());
-        let left = limit.saturating_sub(spent).max(Duration::from_secs(1));
-        for name in context.tasks.finish(left).await {
+    if !force_exit.is_cancelled() {
+        let spent = shutdown_started.get().map_or(Duration::ZERO, |started| started.elapsed());
+        let remaining = limit.saturating_sub(spent).max(Duration::from_secs(1));
+        for name in context.tasks.finish(remaining).await {
             tracing::warn!(task = name, "task did not finish in time");
         }
     }
@@ -146,7 +146,7 @@ async fn supervise(
         tracing::error!("{} failed: {failure}", context.name);
         code = ExitCode::FAILURE;
     }
-    tracing::info!("{} ends", context.name);
+    tracing::info!("{} stopped", context.name);
     code
 }
 
@@ -155,10 +155,10 @@ fn watch_signals(context: &Context) -> std::io::Result<CancellationToken> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let shutdown = context.shutdown.clone();
-    let now = CancellationToken::new();
-    let at_once = now.clone();
+    let force_exit = CancellationToken::new();
+    let force = force_exit.clone();
     tokio::spawn(async move {
-        for token in [shutdown, at_once] {
+        for token in [shutdown, force] {
             tokio::select! {
                 _ = terminate.recv() => tracing::info!("SIGTERM"),
                 _ = interrupt.recv() => tracing::info!("SIGINT"),
@@ -166,7 +166,7 @@ fn watch_signals(context: &Context) -> std::io::Result<CancellationToken> {
             token.cancel();
         }
     });
-    Ok(now)
+    Ok(force_exit)
 }
 
 /// Logs panic messages. The panics themselves are caught by the supervisors of actors and tasks.
@@ -191,7 +191,7 @@ pub(crate) fn panic_message(payload: &(dyn std::any::Any + Send)) -> String {
 }
 
 /// Prints a one-line startup error to stderr. For `main`, before logging is set up.
-#[allow(clippy::print_stderr, reason = "telemetry is not set up yet, so this is the only way to be heard")]
+#[allow(clippy::print_stderr, reason = "logging is not set up yet")]
 pub fn complain(name: &str, error: &anyhow::Error) -> ExitCode {
     eprintln!("{name}: {error:#}");
     ExitCode::FAILURE

@@ -16,7 +16,7 @@ use crate::{Context, Error, pages};
 /// The endpoints' server supports only HTTP/1.1.
 const ALPN: &[&str] = &["http/1.1"];
 
-/// Where the pages are and who may see them: upstream's flags.
+/// Upstream's flags for the address, TLS and access control of the health and metrics endpoints.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServingArgs {
     /// Address for the health and metrics endpoints. Defaults to all interfaces with a certificate, and to 127.0.0.1
@@ -34,7 +34,7 @@ pub struct ServingArgs {
     /// server decides what those clients may read.
     #[arg(long, value_name = "FILE")]
     pub client_ca_file: Option<PathBuf>,
-    /// Whom to ask about callers.
+    /// Delegated authentication and authorization.
     #[command(flatten)]
     pub delegation: DelegationArgs,
 }
@@ -60,9 +60,10 @@ impl ServingArgs {
         match self.bind_address {
             Some(address) if !secure && !address.is_loopback() => Err(Error::Address {
                 address: address.to_string(),
-                reason: "--bind-address needs --tls-cert-file and --tls-private-key-file: without them the pages are \
+                reason:
+                    "--bind-address needs --tls-cert-file and --tls-private-key-file: without them the endpoints are \
                          served at loopback addresses only"
-                    .to_owned(),
+                        .to_owned(),
             }),
             Some(address) => Ok(address),
             None if secure => Ok(Ipv4Addr::UNSPECIFIED.into()),
@@ -97,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_certificate_only_this_machine_sees_the_pages() {
+    fn without_a_certificate_it_binds_only_to_loopback() {
         let at = |address: Option<&str>| ServingArgs {
             bind_address: address.map(|address| address.parse().unwrap()),
             ..ServingArgs::default()

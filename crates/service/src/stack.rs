@@ -13,7 +13,7 @@ pub(crate) const SIZE: usize = 128 << 20;
 ///
 /// # Errors
 /// The thread cannot be started.
-pub(crate) fn with_room<T: Send>(name: &str, main: impl FnOnce() -> T + Send) -> io::Result<T> {
+pub(crate) fn with_large_stack<T: Send>(name: &str, main: impl FnOnce() -> T + Send) -> io::Result<T> {
     make_default();
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(name.to_owned()).stack_size(SIZE).spawn_scoped(scope, main)?;

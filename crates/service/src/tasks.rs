@@ -98,10 +98,10 @@ impl Tasks {
         self.spawn_until_shutdown(name, OnPanic::Shutdown, async move {
             let mut backoff = RestartDelay::new(Duration::from_secs(5));
             loop {
-                let begun = Instant::now();
+                let started = Instant::now();
                 let Err(panic) = AssertUnwindSafe(make()).catch_unwind().await else { return };
                 tasks.panicked(&label, OnPanic::Log, &panic_message(&*panic));
-                tokio::time::sleep(backoff.after(begun.elapsed())).await;
+                tokio::time::sleep(backoff.after(started.elapsed())).await;
             }
         })
     }
@@ -168,11 +168,11 @@ impl RestartDelay {
         if uptime >= Duration::from_secs(60) {
             self.failures = 0;
         }
-        let pause = match self.failures {
+        let delay = match self.failures {
             0 => Duration::ZERO,
             n => crate::backoff::exponential(Duration::from_millis(10), self.limit, n - 1),
         };
         self.failures = self.failures.saturating_add(1);
-        pause.min(self.limit)
+        delay.min(self.limit)
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 
-/// Whom a component asks who reads its pages, and who may. Without the kubeconfigs nobody is asked.
+/// The flags for delegated authentication and authorization. Without the kubeconfigs, nothing is delegated.
 #[derive(Clone, Debug, Default, Args)]
 pub struct DelegationArgs {
     /// Kubeconfig for delegating authentication to the API server. With this flag or --authorization-kubeconfig, callers

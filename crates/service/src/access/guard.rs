@@ -15,7 +15,7 @@ use crate::tls::{Authorities, CertificateDer};
 use crate::{Error, ServingArgs};
 
 /// Upstream's defaults.
-const LIVES: Lives =
+const CACHE_TTLS: Lives =
     Lives { token: Duration::from_secs(10), allowed: Duration::from_secs(10), denied: Duration::from_secs(10) };
 /// The group that is always authorized, even while the API server is unavailable.
 const MASTERS: &str = "system:masters";
@@ -27,9 +27,9 @@ pub struct Guard(Arc<Inner>);
 struct Inner {
     access: Access,
     /// Paths that need no authorization.
-    open: Vec<String>,
+    always_allowed: Vec<String>,
     /// Whether flags specify the client CA and the front proxy CA. If so, they are not read from the cluster.
-    given: (bool, bool),
+    set_by_flags: (bool, bool),
     trust: RwLock<Trust>,
 }
 
@@ -50,14 +50,14 @@ struct FrontProxy {
 // === impl Guard ===
 
 impl Guard {
-    /// Creates a guard from the flags. `tokens` authenticates tokens, and `rights` authorizes requests.
+    /// Creates a guard from the flags. `tokens` authenticates tokens, and `authorizer` authorizes requests.
     ///
     /// # Errors
     /// A file named by the flags is unusable.
     pub fn new(
         args: &ServingArgs,
         tokens: Option<Arc<dyn Reviews>>,
-        rights: Option<Arc<dyn Reviews>>,
+        authorizer: Option<Arc<dyn Reviews>>,
     ) -> Result<Self, Error> {
         let flags = &args.delegation;
         let authorities = flags.requestheader_client_ca_file.as_ref().map(Authorities::from_file).transpose()?;
@@ -75,9 +75,9 @@ impl Guard {
             }),
         };
         Ok(Self(Arc::new(Inner {
-            access: Access::new(tokens, rights, LIVES),
-            open: flags.authorization_always_allow_paths.clone(),
-            given: (trust.clients.is_some(), trust.front_proxy.is_some()),
+            access: Access::new(tokens, authorizer, CACHE_TTLS),
+            always_allowed: flags.authorization_always_allow_paths.clone(),
+            set_by_flags: (trust.clients.is_some(), trust.front_proxy.is_some()),
             trust: RwLock::new(trust),
         })))
     }
@@ -85,14 +85,14 @@ impl Guard {
     /// Whether any setting is left to be read from the cluster.
     #[must_use]
     pub fn learns(&self) -> bool {
-        self.0.given != (true, true)
+        self.0.set_by_flags != (true, true)
     }
 
     /// Applies the settings in `kube-system/extension-apiserver-authentication` that no flag overrides. Missing or
     /// invalid settings keep their previous values.
     pub fn learn(&self, published: &BTreeMap<String, String>) {
-        let clients = if self.0.given.0 { None } else { authorities(published, "client-ca-file") };
-        let front_proxy = if self.0.given.1 { None } else { FrontProxy::published(published) };
+        let clients = if self.0.set_by_flags.0 { None } else { authorities(published, "client-ca-file") };
+        let front_proxy = if self.0.set_by_flags.1 { None } else { FrontProxy::published(published) };
         let mut trust = self.0.trust.write();
         if clients.is_some() {
             trust.clients = clients;
@@ -104,7 +104,7 @@ impl Guard {
 
     /// Returns the error response if the request is denied. `chain` is the client's certificate chain; the handshake
     /// proved only that the client has its key.
-    pub(crate) async fn refusal(
+    pub(crate) async fn denial(
         &self,
         chain: &[CertificateDer<'static>],
         method: &Method,
@@ -114,7 +114,7 @@ impl Guard {
         let Some(caller) = self.caller(chain, headers).await else {
             return Some(failure(401, "Unauthorized", "Unauthorized"));
         };
-        if caller.groups.iter().any(|group| group == MASTERS) || is_open(&self.0.open, path) {
+        if caller.groups.iter().any(|group| group == MASTERS) || is_always_allowed(&self.0.always_allowed, path) {
             return None;
         }
         let verb = method.as_str().to_ascii_lowercase();
@@ -131,20 +131,20 @@ impl Guard {
 
     /// Authenticates the caller. Returns `None` if the credentials are invalid.
     async fn caller(&self, chain: &[CertificateDer<'static>], headers: &HeaderMap) -> Option<Caller> {
-        let mut refused = match self.certified(chain, headers) {
+        let mut rejection = match self.caller_from_certificate(chain, headers) {
             Ok(Some(caller)) => return Some(caller),
             Ok(None) => None,
             Err(error) => Some(error.to_string()),
         };
         let header = headers.get("authorization").and_then(|value| value.to_str().ok());
-        if let Some(token) = header.and_then(bearer).filter(|_| self.0.access.reads_tokens()) {
+        if let Some(token) = header.and_then(bearer).filter(|_| self.0.access.authenticates_tokens()) {
             match self.0.access.caller(token).await {
                 Ok(Some(caller)) => return Some(caller),
-                Ok(None) => refused = Some("invalid bearer token".to_owned()),
-                Err(error) => refused = Some(error),
+                Ok(None) => rejection = Some("invalid bearer token".to_owned()),
+                Err(error) => rejection = Some(error),
             }
         }
-        match refused {
+        match rejection {
             None => Some(Caller::anonymous()),
             Some(why) => {
                 tracing::debug!(%why, "delegated authentication rejected the credentials");
@@ -155,27 +155,31 @@ impl Guard {
 
     /// Authenticates by client certificate, directly or through a front proxy's headers. Returns `None` if the
     /// certificate does not apply.
-    fn certified(&self, chain: &[CertificateDer<'_>], headers: &HeaderMap) -> Result<Option<Caller>, Error> {
+    fn caller_from_certificate(
+        &self,
+        chain: &[CertificateDer<'_>],
+        headers: &HeaderMap,
+    ) -> Result<Option<Caller>, Error> {
         if chain.is_empty() {
             return Ok(None);
         }
         let Trust { clients, front_proxy } = self.0.trust.read().clone();
-        let mut refused = None;
+        let mut rejection = None;
         if let Some(proxy) = front_proxy {
             match proxy.caller(chain, headers) {
                 Ok(None) => {}
                 Ok(caller) => return Ok(caller),
-                Err(error) => refused = Some(error),
+                Err(error) => rejection = Some(error),
             }
         }
         if let Some(clients) = clients {
             match clients.verify_client(chain).map(|peer| Caller::of(&peer)) {
                 Ok(None) => {}
                 Ok(caller) => return Ok(caller),
-                Err(error) => refused = Some(error),
+                Err(error) => rejection = Some(error),
             }
         }
-        refused.map_or(Ok(None), Err)
+        rejection.map_or(Ok(None), Err)
     }
 }
 
@@ -204,7 +208,7 @@ impl FrontProxy {
     fn caller(&self, chain: &[CertificateDer<'_>], headers: &HeaderMap) -> Result<Option<Caller>, Error> {
         let peer = self.authorities.verify_client(chain)?;
         if !self.allowed_names.is_empty() && !self.allowed_names.contains(&peer.common_name) {
-            return Err(Error::Certificate(format!("{:?} is no front proxy", peer.common_name)));
+            return Err(Error::Certificate(format!("{:?} is not an allowed front proxy name", peer.common_name)));
         }
         let text = |value: &hyper::header::HeaderValue| std::str::from_utf8(value.as_bytes()).ok().map(str::to_owned);
         let headers = headers.iter().filter_map(|(name, value)| Some((name.as_str().to_owned(), text(value)?)));
@@ -215,8 +219,8 @@ impl FrontProxy {
 
 /// The CAs published under this key, if any are usable.
 fn authorities(published: &BTreeMap<String, String>, key: &str) -> Option<Authorities> {
-    let made = Authorities::from_pem(published.get(key)?.as_bytes());
-    made.inspect_err(|error| tracing::warn!(%error, key, "invalid CA in extension-apiserver-authentication")).ok()
+    let parsed = Authorities::from_pem(published.get(key)?.as_bytes());
+    parsed.inspect_err(|error| tracing::warn!(%error, key, "invalid CA in extension-apiserver-authentication")).ok()
 }
 
 /// The list published under this key; empty if it is absent or null (Go's encoding of an empty list).
@@ -229,10 +233,10 @@ fn list(published: &BTreeMap<String, String>, key: &str) -> Option<Vec<String>> 
 }
 
 /// Whether the path needs no authorization.
-fn is_open(patterns: &[String], path: &str) -> bool {
+fn is_always_allowed(patterns: &[String], path: &str) -> bool {
     let path = bare(path);
     patterns.iter().any(|pattern| match bare(pattern).strip_suffix('*') {
-        Some(beginning) => path.starts_with(beginning),
+        Some(prefix) => path.starts_with(prefix),
         None => path == bare(pattern),
     })
 }
@@ -260,8 +264,8 @@ mod tests {
 
     /// As upstream's `path.NewAuthorizer`.
     #[test]
-    fn open_paths_are_whole_or_beginnings() {
-        let open = ["/livez", "readyz", "/debug/*"].map(str::to_owned);
+    fn always_allowed_paths_match_exactly_or_by_prefix() {
+        let always_allowed = ["/livez", "readyz", "/debug/*"].map(str::to_owned);
         for (path, is) in [
             ("/livez", true),
             ("/livez/ping", false),
@@ -270,7 +274,7 @@ mod tests {
             ("/debug", false),
             ("/metrics", false),
         ] {
-            assert_eq!(is_open(&open, path), is, "{path}");
+            assert_eq!(is_always_allowed(&always_allowed, path), is, "{path}");
         }
     }
 }

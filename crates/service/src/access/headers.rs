@@ -89,7 +89,7 @@ mod tests {
 
     /// As upstream's `headerrequest`.
     #[test]
-    fn headers_say_no_more_than_they_are_asked() {
+    fn reads_only_the_configured_headers() {
         let headers = [
             ("x-remote-user", "alice"),
             ("x-remote-user", "root"),

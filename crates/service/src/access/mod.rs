@@ -25,9 +25,9 @@ pub use headers::{IdentityHeaders, decode_extra_key, strip_prefix_ignore_case};
 /// The timeout of a review (upstream's default).
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The cache's capacity, so that random tokens cannot exhaust memory.
-const REMEMBERED: usize = 1024;
+const CACHE_CAPACITY: usize = 1024;
 /// As upstream, results for longer paths are not cached, since the caller chooses the path.
-const LONGEST: usize = 10_000;
+const MAX_CACHED_PATH: usize = 10_000;
 /// The user name of a request without credentials.
 const ANONYMOUS: &str = "system:anonymous";
 /// The groups of authenticated and unauthenticated users.
@@ -76,7 +76,7 @@ pub trait Reviews: Send + Sync {
     /// Authenticates a token. Returns `None` if it is invalid.
     fn caller<'a>(&'a self, token: &'a str) -> Answer<'a, Option<Caller>>;
     /// Whether the request is authorized.
-    fn allows<'a>(&'a self, caller: &'a Caller, wish: &'a Wish) -> Answer<'a, bool>;
+    fn allows<'a>(&'a self, caller: &'a Caller, attributes: &'a Wish) -> Answer<'a, bool>;
 }
 
 /// The cache TTLs.
@@ -94,15 +94,15 @@ pub struct Lives {
 #[derive(Clone)]
 pub struct Access {
     tokens: Option<Arc<dyn Reviews>>,
-    rights: Option<Arc<dyn Reviews>>,
-    lives: Lives,
-    memory: Arc<Mutex<ReviewCache>>,
+    authorizer: Option<Arc<dyn Reviews>>,
+    ttls: Lives,
+    cache: Arc<Mutex<ReviewCache>>,
 }
 
 #[derive(Default)]
 struct ReviewCache {
     tokens: HashMap<[u8; 32], (Instant, Option<Caller>)>,
-    answers: HashMap<(Caller, Wish), (Instant, bool)>,
+    decisions: HashMap<(Caller, Wish), (Instant, bool)>,
 }
 
 // === impl Caller ===
@@ -149,9 +149,9 @@ pub fn bearer(header: &str) -> Option<&str> {
 // === impl Wish ===
 
 impl Wish {
-    fn is_short(&self) -> bool {
+    fn is_cacheable(&self) -> bool {
         match self {
-            Self::Path { verb, path } => verb.len() + path.len() < LONGEST,
+            Self::Path { verb, path } => verb.len() + path.len() < MAX_CACHED_PATH,
             Self::Node { .. } => true,
         }
     }
@@ -160,11 +160,11 @@ impl Wish {
 // === impl Access ===
 
 impl Access {
-    /// `tokens` authenticates tokens, and `rights` authorizes requests. Without them, every token is invalid and every
+    /// `tokens` authenticates tokens, and `authorizer` authorizes requests. Without them, every token is invalid and every
     /// request is denied.
     #[must_use]
-    pub fn new(tokens: Option<Arc<dyn Reviews>>, rights: Option<Arc<dyn Reviews>>, lives: Lives) -> Self {
-        Self { tokens, rights, lives, memory: Arc::default() }
+    pub fn new(tokens: Option<Arc<dyn Reviews>>, authorizer: Option<Arc<dyn Reviews>>, ttls: Lives) -> Self {
+        Self { tokens, authorizer, ttls, cache: Arc::default() }
     }
 
     /// Authenticates a token. Returns `None` if it is invalid.
@@ -174,12 +174,12 @@ impl Access {
     pub async fn caller(&self, token: &str) -> Result<Option<Caller>, String> {
         let Some(tokens) = &self.tokens else { return Ok(None) };
         let key: [u8; 32] = Sha256::digest(token).into();
-        let known = self.memory.lock().tokens.get(&key).filter(|(at, _)| at.elapsed() < self.lives.token).cloned();
-        if let Some((_, known)) = known {
-            return Ok(known);
+        let cached = self.cache.lock().tokens.get(&key).filter(|(at, _)| at.elapsed() < self.ttls.token).cloned();
+        if let Some((_, cached)) = cached {
+            return Ok(cached);
         }
-        let caller = in_time(tokens.caller(token)).await?.map(Caller::authenticated);
-        keep(&mut self.memory.lock().tokens, key, caller.clone());
+        let caller = with_timeout(tokens.caller(token)).await?.map(Caller::authenticated);
+        insert_cached(&mut self.cache.lock().tokens, key, caller.clone());
         Ok(caller)
     }
 
@@ -187,37 +187,37 @@ impl Access {
     ///
     /// # Errors
     /// The review failed.
-    pub async fn allows(&self, caller: &Caller, wish: &Wish) -> Result<bool, String> {
-        let Some(rights) = &self.rights else { return Ok(false) };
-        let question = (caller.clone(), wish.clone());
-        let life = |allowed: bool| if allowed { self.lives.allowed } else { self.lives.denied };
-        let known = self.memory.lock().answers.get(&question).filter(|(at, yes)| at.elapsed() < life(*yes)).copied();
-        if let Some((_, allowed)) = known {
+    pub async fn allows(&self, caller: &Caller, attributes: &Wish) -> Result<bool, String> {
+        let Some(authorizer) = &self.authorizer else { return Ok(false) };
+        let key = (caller.clone(), attributes.clone());
+        let ttl = |allowed: bool| if allowed { self.ttls.allowed } else { self.ttls.denied };
+        let cached = self.cache.lock().decisions.get(&key).filter(|(at, yes)| at.elapsed() < ttl(*yes)).copied();
+        if let Some((_, allowed)) = cached {
             return Ok(allowed);
         }
-        let allowed = in_time(rights.allows(caller, wish)).await?;
-        if wish.is_short() {
-            keep(&mut self.memory.lock().answers, question, allowed);
+        let allowed = with_timeout(authorizer.allows(caller, attributes)).await?;
+        if attributes.is_cacheable() {
+            insert_cached(&mut self.cache.lock().decisions, key, allowed);
         }
         Ok(allowed)
     }
 
     /// Whether token authentication is enabled.
-    fn reads_tokens(&self) -> bool {
+    fn authenticates_tokens(&self) -> bool {
         self.tokens.is_some()
     }
 }
 
-async fn in_time<T>(answer: Answer<'_, T>) -> Result<T, String> {
-    let late = |_| Err(format!("the API server gave no answer in {TIMEOUT:?}"));
-    tokio::time::timeout(TIMEOUT, answer).await.unwrap_or_else(late)
+async fn with_timeout<T>(review: Answer<'_, T>) -> Result<T, String> {
+    let timed_out = |_| Err(format!("the API server did not respond within {TIMEOUT:?}"));
+    tokio::time::timeout(TIMEOUT, review).await.unwrap_or_else(timed_out)
 }
 
-fn keep<K: Eq + Hash, V>(memory: &mut HashMap<K, (Instant, V)>, key: K, value: V) {
-    if memory.len() >= REMEMBERED {
-        memory.clear();
+fn insert_cached<K: Eq + Hash, V>(cache: &mut HashMap<K, (Instant, V)>, key: K, value: V) {
+    if cache.len() >= CACHE_CAPACITY {
+        cache.clear();
     }
-    memory.insert(key, (Instant::now(), value));
+    cache.insert(key, (Instant::now(), value));
 }
 
 #[cfg(test)]
@@ -228,7 +228,7 @@ mod tests {
 
     /// As upstream's `bearertoken`.
     #[test]
-    fn a_bearer_token_is_what_follows_the_scheme() {
+    fn parses_bearer_tokens() {
         for header in ["Bearer abc", " bearer abc ", "Bearer abc def"] {
             assert_eq!(bearer(header), Some("abc"), "{header:?}");
         }
@@ -239,7 +239,7 @@ mod tests {
 
     /// As upstream's `AuthenticatedGroupAdder`.
     #[test]
-    fn nobody_is_not_authenticated_by_who_vouches_for_him() {
+    fn anonymous_is_not_added_to_the_authenticated_group() {
         let groups = |name: &str| Caller { name: name.to_owned(), ..Caller::default() }.authenticated().groups;
         assert_eq!(groups("alice"), [AUTHENTICATED]);
         assert!(groups("system:anonymous").is_empty());
@@ -261,17 +261,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_are_remembered_but_for_those_that_fill_the_memory() {
+    async fn decisions_are_cached_except_for_long_paths() {
         let minute = Duration::from_secs(60);
-        for (length, asked) in [(100, 1), (LONGEST, 2)] {
+        for (length, reviews) in [(100, 1), (MAX_CACHED_PATH, 2)] {
             let api = Arc::new(Counting::default());
-            let rights: Arc<dyn Reviews> = api.clone();
-            let access = Access::new(None, Some(rights), Lives { token: minute, allowed: minute, denied: minute });
-            let wish = Wish::Path { verb: "get".to_owned(), path: "/".repeat(length) };
+            let authorizer: Arc<dyn Reviews> = api.clone();
+            let access = Access::new(None, Some(authorizer), Lives { token: minute, allowed: minute, denied: minute });
+            let attributes = Wish::Path { verb: "get".to_owned(), path: "/".repeat(length) };
             for _ in 0..2 {
-                assert_eq!(access.allows(&Caller::anonymous(), &wish).await, Ok(true));
+                assert_eq!(access.allows(&Caller::anonymous(), &attributes).await, Ok(true));
             }
-            assert_eq!(api.0.load(Ordering::Relaxed), asked, "{length}");
+            assert_eq!(api.0.load(Ordering::Relaxed), reviews, "{length}");
         }
     }
 }

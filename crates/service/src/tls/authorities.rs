@@ -12,18 +12,18 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 
 use super::reload::{Reloading, inline, read};
-use super::verify::{ClientJudge, ServerJudge, client_verifier, server_verifier};
+use super::verify::{ClientTrustPolicy, ServerJudge, client_verifier, server_verifier};
 use super::{Peer, provider};
 use crate::Error;
 
 /// A CA bundle that is reloaded when its file changes. Clones share it.
 #[derive(Clone)]
 pub struct Authorities {
-    made: Arc<Reloading<Made>>,
+    bundle: Arc<Reloading<Bundle>>,
 }
 
 /// The values derived from a bundle.
-struct Made {
+struct Bundle {
     clients: Arc<dyn ClientCertVerifier>,
     servers: Arc<WebPkiServerVerifier>,
     pem: Vec<u8>,
@@ -36,8 +36,8 @@ impl Authorities {
     /// The file cannot be read or holds no certificate.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path: PathBuf = path.as_ref().to_owned();
-        let made = Reloading::new(vec![path.clone()], move || Made::new(&path, read(&path)?))?;
-        Ok(Self { made })
+        let bundle = Reloading::new(vec![path.clone()], move || Bundle::new(&path, read(&path)?))?;
+        Ok(Self { bundle })
     }
 
     /// Parses PEM data.
@@ -46,14 +46,14 @@ impl Authorities {
     /// The data holds no certificate.
     pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
         let pem = pem.to_vec();
-        let made = Reloading::new(Vec::new(), move || Made::new(&inline(), pem.clone()))?;
-        Ok(Self { made })
+        let bundle = Reloading::new(Vec::new(), move || Bundle::new(&inline(), pem.clone()))?;
+        Ok(Self { bundle })
     }
 
     /// The current bundle.
     #[must_use]
     pub fn pem(&self) -> Vec<u8> {
-        self.made.get().pem.clone()
+        self.bundle.get().pem.clone()
     }
 
     /// Verifies a client certificate (the first of `chain`; the others are intermediates), and returns its identity.
@@ -62,8 +62,8 @@ impl Authorities {
     /// The certificate is not signed by one of the CAs, not currently valid, or not for client authentication.
     pub fn verify_client(&self, chain: &[CertificateDer<'_>]) -> Result<Peer, Error> {
         let (cert, intermediates) =
-            chain.split_first().ok_or_else(|| Error::Certificate("none was given".to_owned()))?;
-        self.made
+            chain.split_first().ok_or_else(|| Error::Certificate("the client presented none".to_owned()))?;
+        self.bundle
             .get()
             .clients
             .verify_client_cert(cert, intermediates, UnixTime::now())
@@ -72,15 +72,15 @@ impl Authorities {
     }
 
     pub(super) fn client_verifier(&self, mandatory: bool) -> Arc<dyn ClientCertVerifier> {
-        client_verifier(Clients { made: Arc::clone(&self.made), mandatory })
+        client_verifier(Clients { bundle: Arc::clone(&self.bundle), mandatory })
     }
 
     pub(super) fn server_verifier(&self) -> Arc<dyn ServerCertVerifier> {
-        server_verifier(Arc::clone(&self.made))
+        server_verifier(Arc::clone(&self.bundle))
     }
 }
 
-impl Made {
+impl Bundle {
     fn new(path: &Path, pem: Vec<u8>) -> Result<Self, Error> {
         let bad = |reason: String| Error::Content { path: path.to_owned(), reason };
         let mut roots = RootCertStore::empty();
@@ -110,11 +110,11 @@ impl std::fmt::Debug for Authorities {
 
 /// Verifies clients against the bundle that is current at the handshake.
 struct Clients {
-    made: Arc<Reloading<Made>>,
+    bundle: Arc<Reloading<Bundle>>,
     mandatory: bool,
 }
 
-impl ClientJudge for Clients {
+impl ClientTrustPolicy for Clients {
     fn is_mandatory(&self) -> bool {
         self.mandatory
     }
@@ -125,12 +125,12 @@ impl ClientJudge for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        self.made.get().clients.verify_client_cert(cert, intermediates, now).map(|_| ())
+        self.bundle.get().clients.verify_client_cert(cert, intermediates, now).map(|_| ())
     }
 }
 
 /// Verifies servers against the bundle that is current at the handshake.
-impl ServerJudge for Arc<Reloading<Made>> {
+impl ServerJudge for Arc<Reloading<Bundle>> {
     fn judge(
         &self,
         cert: &CertificateDer<'_>,
@@ -157,7 +157,7 @@ pub fn any_server() -> Arc<dyn ServerCertVerifier> {
     server_verifier(Any)
 }
 
-impl ClientJudge for Any {
+impl ClientTrustPolicy for Any {
     fn is_mandatory(&self) -> bool {
         false
     }

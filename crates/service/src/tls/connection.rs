@@ -20,14 +20,14 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::Peer;
 use crate::Error;
-use crate::newest::Newest;
+use crate::evicting_tasks::EvictingTasks;
 
 /// The handshake timeout.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent handshakes.
-const HANDSHAKES: usize = 256;
+const MAX_HANDSHAKES: usize = 256;
 /// The connect timeout.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The keepalive interval of an idle connection.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
@@ -68,7 +68,7 @@ pub struct Incoming {
 pub fn incoming(listener: TcpListener, tls: Option<Arc<ServerConfig>>) -> Incoming {
     let (sender, connections) = mpsc::channel(64);
     let task = tokio::spawn(async move {
-        let mut handshakes = Newest::new(HANDSHAKES);
+        let mut handshakes = EvictingTasks::new(MAX_HANDSHAKES);
         loop {
             let (stream, remote) = match listener.accept().await {
                 Ok(accepted) => accepted,
@@ -83,7 +83,7 @@ pub fn incoming(listener: TcpListener, tls: Option<Arc<ServerConfig>>) -> Incomi
                 return;
             }
             handshakes.spawn(async move {
-                match tokio::time::timeout(HANDSHAKE, accept(stream, remote, tls)).await {
+                match tokio::time::timeout(HANDSHAKE_TIMEOUT, accept(stream, remote, tls)).await {
                     // The server may be gone by now.
                     Ok(Ok(connection)) => drop(sender.send(Ok(connection)).await),
                     Ok(Err(error)) => tracing::debug!(%remote, %error, "TLS handshake failed"),
@@ -153,9 +153,9 @@ pub fn channel(address: &str, tls: Option<Arc<ClientConfig>>, name: Option<&str>
     let connector = tower::service_fn(move |_: Uri| {
         let (host, tls) = (host.clone(), tls.clone());
         async move {
-            tokio::time::timeout(CONNECT, connect(&host, port, tls))
+            tokio::time::timeout(CONNECT_TIMEOUT, connect(&host, port, tls))
                 .await
-                .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no connection in time")))
+                .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")))
         }
     });
     Ok(endpoint.connect_with_connector_lazy(connector))

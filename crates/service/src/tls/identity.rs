@@ -48,9 +48,9 @@ impl Identity {
     /// A name is not valid in a certificate.
     pub fn self_signed(names: &[&str]) -> Result<Self, Error> {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let made = rcgen::generate_simple_self_signed(names)
-            .map_err(|error| Error::Certificate(format!("none could be made: {error}")))?;
-        Self::from_pem(made.cert.pem().as_bytes(), made.signing_key.serialize_pem().as_bytes())
+        let generated = rcgen::generate_simple_self_signed(names)
+            .map_err(|error| Error::Certificate(format!("failed to generate a self-signed one: {error}")))?;
+        Self::from_pem(generated.cert.pem().as_bytes(), generated.signing_key.serialize_pem().as_bytes())
     }
 
     /// The certificate's subject.
@@ -59,7 +59,7 @@ impl Identity {
     /// The certificate cannot be parsed.
     pub fn subject(&self) -> Result<Peer, Error> {
         let key = self.key.get();
-        let cert = key.cert.first().ok_or_else(|| Error::Certificate("none in the chain".to_owned()))?;
+        let cert = key.cert.first().ok_or_else(|| Error::Certificate("the chain is empty".to_owned()))?;
         Peer::from_certificate(cert)
     }
 

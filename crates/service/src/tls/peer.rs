@@ -40,7 +40,7 @@ impl Peer {
         let (mut common_name, mut organizations, mut uids) = (String::new(), Vec::new(), Vec::new());
         for attribute in parsed.subject().iter_attributes() {
             let text = text(attribute.attr_value())
-                .ok_or_else(|| Error::Certificate("its subject holds what is no text".to_owned()))?;
+                .ok_or_else(|| Error::Certificate("the subject contains an invalid string".to_owned()))?;
             match attribute.attr_type().to_id_string().as_str() {
                 COMMON_NAME => common_name = text,
                 ORGANIZATION => organizations.push(text),
@@ -49,7 +49,7 @@ impl Peer {
             }
         }
         if uids.len() > 1 || uids.iter().any(String::is_empty) {
-            return Err(Error::Certificate("its subject names no one user id".to_owned()));
+            return Err(Error::Certificate("the subject has an empty UID or more than one".to_owned()));
         }
         Ok(Self {
             common_name,
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_read_by_their_types() {
+    fn strings_are_decoded_by_type() {
         let name =
             |value: DnValue| Peer::from_certificate(&with(vec![(DnType::CommonName, value)])).unwrap().common_name;
         assert_eq!(name(utf8("zoë")), "zoë");
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_nobody() {
+    fn an_invalid_subject_string_is_rejected() {
         let good = with(vec![(DnType::CommonName, utf8("alice")), (DnType::OrganizationName, utf8("ops"))]);
         let bad = changed(&good, b"ops", &[b'o', 0xff, b's']);
         assert!(Peer::from_certificate(&good).is_ok() && Peer::from_certificate(&bad).is_err());
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_one_user_id() {
+    fn the_uid_must_be_unique_and_not_empty() {
         let id = |last: u64| DnType::CustomDnType(vec![1, 3, 6, 1, 4, 1, 57683, last]);
         let one = with(vec![(DnType::CommonName, utf8("a")), (id(2), utf8("u"))]);
         assert_eq!(Peer::from_certificate(&one).unwrap().uid.as_deref(), Some("u"));

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::Error;
 
 /// The minimum interval between checks of the files.
-const FRESH: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A value built from files. Clones share it.
 pub struct Reloading<T> {
@@ -52,7 +52,7 @@ impl<T> Reloading<T> {
     fn refresh(&self) {
         // One caller checks the files; the others use the current value.
         let Some(mut seen) = self.seen.try_lock() else { return };
-        if seen.at.elapsed() < FRESH {
+        if seen.at.elapsed() < CHECK_INTERVAL {
             return;
         }
         seen.at = Instant::now();
@@ -118,7 +118,9 @@ mod tests {
         std::fs::write(&file, "half").unwrap();
         // The file is reloaded again although it appears unchanged, since its stamps are not conclusive.
         for attempt in 2..4 {
-            poll::holds("another look", || *number.get() == 1 && read.load(Ordering::SeqCst) == attempt).await.unwrap();
+            poll::holds("another reload attempt", || *number.get() == 1 && read.load(Ordering::SeqCst) == attempt)
+                .await
+                .unwrap();
         }
         assert_eq!(*number.get(), 1);
         std::fs::write(&file, "2").unwrap();

@@ -27,7 +27,7 @@ pub trait ServerJudge: Send + Sync + 'static {
 }
 
 /// Decides which clients are trusted.
-pub(super) trait ClientJudge: Send + Sync + 'static {
+pub(super) trait ClientTrustPolicy: Send + Sync + 'static {
     /// Whether a client must present a certificate.
     fn is_mandatory(&self) -> bool;
 
@@ -42,19 +42,19 @@ pub(super) trait ClientJudge: Send + Sync + 'static {
 
 /// Adapts a trust policy to rustls' verifier traits.
 struct Verifier<J> {
-    judge: J,
+    policy: J,
     provider: Arc<CryptoProvider>,
 }
 
-/// A rustls verifier that accepts the servers that `judge` trusts.
+/// A rustls verifier that accepts the servers that `policy` trusts.
 #[must_use]
-pub fn server_verifier(judge: impl ServerJudge) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Verifier { judge, provider: provider() })
+pub fn server_verifier(policy: impl ServerJudge) -> Arc<dyn ServerCertVerifier> {
+    Arc::new(Verifier { policy, provider: provider() })
 }
 
-/// A rustls verifier that accepts the clients that `judge` trusts.
-pub(super) fn client_verifier(judge: impl ClientJudge) -> Arc<dyn ClientCertVerifier> {
-    Arc::new(Verifier { judge, provider: provider() })
+/// A rustls verifier that accepts the clients that `policy` trusts.
+pub(super) fn client_verifier(policy: impl ClientTrustPolicy) -> Arc<dyn ClientCertVerifier> {
+    Arc::new(Verifier { policy, provider: provider() })
 }
 
 // === impl Verifier ===
@@ -92,7 +92,7 @@ impl<J: ServerJudge> ServerCertVerifier for Verifier<J> {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.judge.judge(cert, intermediates, name, now).map(|()| ServerCertVerified::assertion())
+        self.policy.judge(cert, intermediates, name, now).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -118,9 +118,9 @@ impl<J: ServerJudge> ServerCertVerifier for Verifier<J> {
     }
 }
 
-impl<J: ClientJudge> ClientCertVerifier for Verifier<J> {
+impl<J: ClientTrustPolicy> ClientCertVerifier for Verifier<J> {
     fn client_auth_mandatory(&self) -> bool {
-        self.judge.is_mandatory()
+        self.policy.is_mandatory()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -134,7 +134,7 @@ impl<J: ClientJudge> ClientCertVerifier for Verifier<J> {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.judge.judge(cert, intermediates, now).map(|()| ClientCertVerified::assertion())
+        self.policy.judge(cert, intermediates, now).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

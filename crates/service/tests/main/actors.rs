@@ -13,7 +13,7 @@ use trireme_testkit::poll::{self, TIMEOUT};
 
 #[derive(Default)]
 struct Counts {
-    made: AtomicUsize,
+    created: AtomicUsize,
     stopped: AtomicUsize,
     slow: AtomicUsize,
     gate: Notify,
@@ -62,7 +62,7 @@ impl Handler<Panic> for Counter {
     type Result = ();
 
     fn handle(&mut self, _: Panic, _: &mut Self::Context) {
-        panic!("as asked");
+        panic!("injected failure");
     }
 }
 
@@ -89,14 +89,14 @@ fn counter(limits: Limits) -> (Address<Counter>, Arc<Counts>) {
     let counts = Arc::new(Counts::default());
     let shared = Arc::clone(&counts);
     let make = move || {
-        shared.made.fetch_add(1, Ordering::SeqCst);
+        shared.created.fetch_add(1, Ordering::SeqCst);
         Counter { count: 0, counts: Arc::clone(&shared) }
     };
     (actor::spawn("counter", make, limits), counts)
 }
 
 #[tokio::test]
-async fn a_panic_costs_the_message_not_the_actor() {
+async fn a_panic_fails_the_message_and_restarts_the_actor() {
     let (address, counts) = counter(Limits::default());
     let other = address.clone();
     assert_eq!(address.send(Add(2)).await, Ok(2));
@@ -108,7 +108,7 @@ async fn a_panic_costs_the_message_not_the_actor() {
         assert_eq!(address.send(Panic).await, Err(ActorError::Restarted));
     }
     assert_eq!(timeout(TIMEOUT, address.send(Add(1))).await.unwrap(), Ok(1));
-    assert_eq!(counts.made.load(Ordering::SeqCst), 7);
+    assert_eq!(counts.created.load(Ordering::SeqCst), 7);
 }
 
 #[tokio::test]
@@ -144,18 +144,18 @@ async fn a_mailbox_is_bounded() {
 }
 
 #[tokio::test]
-async fn a_stopped_actor_says_so() {
+async fn sending_to_a_stopped_actor_fails() {
     let (address, counts) = counter(Limits::default());
     address.send(Add(1)).await.unwrap();
     address.stop();
     timeout(TIMEOUT, address.stopped()).await.unwrap();
     assert_eq!(address.send(Add(1)).await, Err(ActorError::Stopped));
     assert_eq!(address.try_send(Add(1)), Err(ActorError::Stopped));
-    assert_eq!((counts.made.load(Ordering::SeqCst), counts.stopped.load(Ordering::SeqCst)), (1, 1));
+    assert_eq!((counts.created.load(Ordering::SeqCst), counts.stopped.load(Ordering::SeqCst)), (1, 1));
 }
 
 #[tokio::test]
-async fn an_actor_that_nobody_can_reach_stops() {
+async fn an_actor_stops_when_its_last_address_is_dropped() {
     let (address, counts) = counter(Limits::default());
     address.send(Add(1)).await.unwrap();
     drop(address);
@@ -167,7 +167,7 @@ async fn an_injected_panic_restarts_the_actor() {
     let (address, counts) = counter(Limits::default());
     assert_eq!(address.send(Add(2)).await, Ok(2));
     timeout(TIMEOUT, address.inject_panic()).await.unwrap();
-    assert_eq!(counts.made.load(Ordering::SeqCst), 2);
+    assert_eq!(counts.created.load(Ordering::SeqCst), 2);
     assert_eq!(address.send(Add(3)).await, Ok(3));
 }
 

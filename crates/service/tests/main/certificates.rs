@@ -53,36 +53,38 @@ async fn server(identity: &Identity, clients: ClientAuth) -> String {
     let port = listener.local_addr().unwrap().port();
     let config = tls::server_config(identity, &clients, ALPN_H2).unwrap();
     let (_, service) = tonic_health::server::health_reporter();
-    let who = |request: tonic::Request<()>| {
+    let interceptor = |request: tonic::Request<()>| {
         let info = request.extensions().get::<tls::ConnectInfo>().cloned().unwrap_or_default();
         let Some(peer) = info.peer else { return Err(tonic::Status::unauthenticated("nobody")) };
         Err(tonic::Status::permission_denied(format!("{}/{}", peer.common_name, peer.organizations.join(","))))
     };
-    let service = tonic::service::interceptor::InterceptedService::new(service, who);
+    let service = tonic::service::interceptor::InterceptedService::new(service, interceptor);
     let incoming = tls::incoming(listener, Some(config));
     tokio::spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
     format!("https://localhost:{port}")
 }
 
-async fn ask(address: &str, ca: &Authorities, identity: Option<&Identity>) -> tonic::Status {
+async fn health_check(address: &str, ca: &Authorities, identity: Option<&Identity>) -> tonic::Status {
     let config = tls::client_config(ca, identity, ALPN_H2).unwrap();
     let channel = tls::channel(address, Some(config), None).unwrap();
     HealthClient::new(channel).check(HealthCheckRequest::default()).await.unwrap_err()
 }
 
 #[tokio::test]
-async fn the_server_knows_its_client() {
+async fn mutual_tls_identifies_the_client() {
     let (ca, other) = (Ca::new("ours"), Ca::new("other"));
     let address = server(&ca.identity("server"), ClientAuth::Required(ca.authorities())).await;
     let node = ca.identity("system:node:n1");
 
-    let answer = ask(&address, &ca.authorities(), Some(&node)).await;
-    assert_eq!((answer.code(), answer.message()), (tonic::Code::PermissionDenied, "system:node:n1/system:nodes"));
+    let response = health_check(&address, &ca.authorities(), Some(&node)).await;
+    assert_eq!((response.code(), response.message()), (tonic::Code::PermissionDenied, "system:node:n1/system:nodes"));
     let foreign = other.identity("system:node:n1");
-    for wrong in [ask(&address, &ca.authorities(), None), ask(&address, &ca.authorities(), Some(&foreign))] {
+    for wrong in
+        [health_check(&address, &ca.authorities(), None), health_check(&address, &ca.authorities(), Some(&foreign))]
+    {
         assert_ne!(wrong.await.code(), tonic::Code::PermissionDenied);
     }
-    assert_ne!(ask(&address, &other.authorities(), Some(&node)).await.code(), tonic::Code::PermissionDenied);
+    assert_ne!(health_check(&address, &other.authorities(), Some(&node)).await.code(), tonic::Code::PermissionDenied);
     assert!(tls::channel("https://localhost:1", None, None).is_err());
     assert!(tls::channel("https://", None, None).is_err());
 }
@@ -91,10 +93,10 @@ async fn the_server_knows_its_client() {
 async fn a_certificate_that_is_only_requested_is_checked_later() {
     let (ca, other) = (Ca::new("ours"), Ca::new("other"));
     let address = server(&ca.identity("server"), ClientAuth::Request).await;
-    assert_eq!(ask(&address, &ca.authorities(), None).await.code(), tonic::Code::Unauthenticated);
+    assert_eq!(health_check(&address, &ca.authorities(), None).await.code(), tonic::Code::Unauthenticated);
     let foreign = other.identity("mallory");
-    let answer = ask(&address, &ca.authorities(), Some(&foreign)).await;
-    assert_eq!(answer.message(), "mallory/system:nodes");
+    let response = health_check(&address, &ca.authorities(), Some(&foreign)).await;
+    assert_eq!(response.message(), "mallory/system:nodes");
 
     let chain = |pem: &str| -> Vec<tls::CertificateDer<'static>> {
         use rustls::pki_types::pem::PemObject as _;
@@ -113,7 +115,7 @@ async fn a_certificate_that_is_only_requested_is_checked_later() {
 }
 
 #[tokio::test]
-async fn new_files_are_taken_without_a_restart() {
+async fn certificates_are_reloaded() {
     let dir = tempfile::tempdir().unwrap();
     let (cert_file, key_file, ca_file) = (dir.path().join("crt"), dir.path().join("key"), dir.path().join("ca"));
     let (old, new) = (Ca::new("old"), Ca::new("new"));
@@ -128,31 +130,37 @@ async fn new_files_are_taken_without_a_restart() {
     let clients = Authorities::from_file(&ca_file).unwrap();
     let address = server(&identity, ClientAuth::Required(clients)).await;
     let (old_client, new_client) = (old.identity("a"), new.identity("a"));
-    assert_eq!(ask(&address, &old.authorities(), Some(&old_client)).await.code(), tonic::Code::PermissionDenied);
+    assert_eq!(
+        health_check(&address, &old.authorities(), Some(&old_client)).await.code(),
+        tonic::Code::PermissionDenied
+    );
 
     write(&new);
     poll::found("the new certificate is taken", TIMEOUT, async || {
-        let answer = ask(&address, &new.authorities(), Some(&new_client)).await;
-        (answer.code() == tonic::Code::PermissionDenied).then_some(())
+        let response = health_check(&address, &new.authorities(), Some(&new_client)).await;
+        (response.code() == tonic::Code::PermissionDenied).then_some(())
     })
     .await
     .unwrap();
-    assert_ne!(ask(&address, &old.authorities(), Some(&old_client)).await.code(), tonic::Code::PermissionDenied);
+    assert_ne!(
+        health_check(&address, &old.authorities(), Some(&old_client)).await.code(),
+        tonic::Code::PermissionDenied
+    );
 }
 
 #[tokio::test]
-async fn a_client_that_is_slow_to_shake_hands_delays_no_other() {
+async fn a_slow_handshake_delays_no_other() {
     let ca = Ca::new("ours");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let config = tls::server_config(&ca.identity("server"), &ClientAuth::None, ALPN_H2).unwrap();
     let mut incoming = tls::incoming(listener, Some(config));
     // Exceed the handshake limit. The oldest are aborted long before their timeout.
-    let mut mute = Vec::new();
+    let mut idle = Vec::new();
     for _ in 0..300 {
-        mute.push(tokio::net::TcpStream::connect(address).await.unwrap());
+        idle.push(tokio::net::TcpStream::connect(address).await.unwrap());
     }
-    let ended = tokio::time::timeout(Duration::from_secs(5), mute[0].read_u8()).await;
+    let ended = tokio::time::timeout(Duration::from_secs(5), idle[0].read_u8()).await;
     assert!(ended.unwrap().is_err());
     let connector = tokio_rustls::TlsConnector::from(tls::client_config(&ca.authorities(), None, ALPN_H2).unwrap());
     let stream = tokio::net::TcpStream::connect(address).await.unwrap();

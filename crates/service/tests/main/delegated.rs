@@ -27,7 +27,7 @@ impl Reviews for Api {
         Box::pin(async move {
             match token {
                 "alice" | "bob" => Ok(Some(Caller { name: token.to_owned(), ..Caller::default() })),
-                "unlucky" => Err("the API server is away".to_owned()),
+                "unlucky" => Err("the API server is unavailable".to_owned()),
                 _ => Ok(None),
             }
         })
@@ -53,23 +53,24 @@ async fn serve(flags: &[&str]) -> (Context, Guard, SocketAddr) {
 }
 
 /// Sends a request with this certificate and these headers. Returns the status code and body.
-async fn ask(address: SocketAddr, identity: Option<&Identity>, headers: &str, path: &str) -> (u16, String) {
+async fn request_as(address: SocketAddr, identity: Option<&Identity>, headers: &str, path: &str) -> (u16, String) {
     let config = tls::insecure_client_config(identity, &["http/1.1"]).unwrap();
     let stream = TcpStream::connect(address).await.unwrap();
     let connector = tokio_rustls::TlsConnector::from(config);
     let stream = connector.connect("localhost".try_into().unwrap(), stream).await.unwrap();
-    crate::page::ask(stream, path, headers).await
+    crate::page::send_request(stream, path, headers).await
 }
 
 #[tokio::test]
-async fn metrics_are_for_who_may_read_them_and_health_for_all() {
+async fn metrics_need_authorization_and_health_does_not() {
     let (_context, _, address) = serve(&[]).await;
-    let with =
-        async |token: &str, path: &str| ask(address, None, &format!("authorization: Bearer {token}\r\n"), path).await.0;
+    let with = async |token: &str, path: &str| {
+        request_as(address, None, &format!("authorization: Bearer {token}\r\n"), path).await.0
+    };
     for path in ["/livez", "/readyz", "/healthz"] {
-        assert_eq!(ask(address, None, "", path).await, (200, "ok".to_owned()), "{path}");
+        assert_eq!(request_as(address, None, "", path).await, (200, "ok".to_owned()), "{path}");
     }
-    let (code, body) = ask(address, None, "", "/metrics").await;
+    let (code, body) = request_as(address, None, "", "/metrics").await;
     let status: serde_json::Value = serde_json::from_str(&body).unwrap();
     assert_eq!((code, status["reason"].as_str()), (403, Some("Forbidden")));
     assert_eq!(status["message"], "forbidden: User \"system:anonymous\" cannot get path \"/metrics\"");
@@ -79,64 +80,65 @@ async fn metrics_are_for_who_may_read_them_and_health_for_all() {
 }
 
 #[tokio::test]
-async fn certificates_and_front_proxies_say_who_asks() {
-    let (ours, front, theirs) = (Ca::new("ours"), Ca::new("front"), Ca::new("theirs"));
+async fn certificates_and_front_proxies_authenticate() {
+    let (trusted, front, foreign) = (Ca::new("ours"), Ca::new("front"), Ca::new("theirs"));
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, ca: &Ca| {
         std::fs::write(dir.path().join(name), &ca.pem).unwrap();
         dir.path().join(name).display().to_string()
     };
-    let clients = format!("--client-ca-file={}", write("ca.crt", &ours));
+    let clients = format!("--client-ca-file={}", write("ca.crt", &trusted));
     let proxies = format!("--requestheader-client-ca-file={}", write("front.crt", &front));
     let (_context, guard, address) =
         serve(&[clients.as_str(), proxies.as_str(), "--requestheader-allowed-names=front-proxy-client"]).await;
     assert!(!guard.learns());
-    let metrics = async |identity: &Identity, headers: &str| ask(address, Some(identity), headers, "/metrics").await.0;
-    assert_eq!(metrics(&ours.identity("alice"), "").await, 200);
-    assert_eq!(metrics(&ours.identity("bob"), "").await, 403);
-    assert_eq!(metrics(&theirs.identity("alice"), "").await, 401);
+    let metrics =
+        async |identity: &Identity, headers: &str| request_as(address, Some(identity), headers, "/metrics").await.0;
+    assert_eq!(metrics(&trusted.identity("alice"), "").await, 200);
+    assert_eq!(metrics(&trusted.identity("bob"), "").await, 403);
+    assert_eq!(metrics(&foreign.identity("alice"), "").await, 401);
     let (proxy, alice) = (front.identity("front-proxy-client"), "X-Remote-User: alice\r\n");
     assert_eq!((metrics(&proxy, alice).await, metrics(&proxy, "X-Remote-User: bob\r\n").await), (200, 403));
     assert_eq!(metrics(&front.identity("somebody"), alice).await, 401);
-    assert_eq!(metrics(&ours.identity("bob"), alice).await, 403);
-    let (cert, key) = ours.issue("root", "system:masters", Duration::from_secs(7200));
+    assert_eq!(metrics(&trusted.identity("bob"), alice).await, 403);
+    let (cert, key) = trusted.issue("root", "system:masters", Duration::from_secs(7200));
     let root = Identity::from_pem(cert.as_bytes(), key.as_bytes()).unwrap();
-    assert_eq!(ask(address, Some(&root), "", "/debug/spans").await.0, 200, "nobody has to be asked about them");
+    assert_eq!(request_as(address, Some(&root), "", "/debug/spans").await.0, 200, "system:masters needs no review");
 }
 
 #[tokio::test]
-async fn what_flags_do_not_say_the_api_server_does() {
-    let ours = Ca::new("ours");
+async fn the_client_ca_is_read_from_the_cluster() {
+    let trusted = Ca::new("ours");
     let (_context, guard, address) = serve(&[]).await;
-    let alice = ours.identity("alice");
-    assert_eq!(ask(address, Some(&alice), "", "/metrics").await.0, 403, "she is nobody yet");
-    guard.learn(&BTreeMap::from([("client-ca-file".to_owned(), ours.pem.clone())]));
-    assert_eq!(ask(address, Some(&alice), "", "/metrics").await.0, 200);
+    let alice = trusted.identity("alice");
+    assert_eq!(request_as(address, Some(&alice), "", "/metrics").await.0, 403, "her CA is not trusted yet");
+    guard.learn(&BTreeMap::from([("client-ca-file".to_owned(), trusted.pem.clone())]));
+    assert_eq!(request_as(address, Some(&alice), "", "/metrics").await.0, 200);
     guard.learn(&BTreeMap::new());
-    assert_eq!(ask(address, Some(&alice), "", "/metrics").await.0, 200, "what was said stays");
+    assert_eq!(request_as(address, Some(&alice), "", "/metrics").await.0, 200, "the last published CA is kept");
 }
 
 /// As upstream's `RequestHeaderAuthRequestController`.
 #[tokio::test]
-async fn a_published_list_that_says_nothing_lets_nobody_in() {
+async fn a_malformed_published_list_is_ignored() {
     let front = Ca::new("front");
     let (_context, guard, address) = serve(&[]).await;
     let learn = |names: &str| {
-        let said = [
+        let published = [
             ("requestheader-client-ca-file", front.pem.as_str()),
             ("requestheader-username-headers", r#"["X-Remote-User"]"#),
             ("requestheader-allowed-names", names),
         ];
-        guard.learn(&said.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
+        guard.learn(&published.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
     };
-    let vouched = async |proxy: &str| {
+    let via_proxy = async |proxy: &str| {
         let identity = front.identity(proxy);
-        ask(address, Some(&identity), "X-Remote-User: alice\r\n", "/metrics").await.0
+        request_as(address, Some(&identity), "X-Remote-User: alice\r\n", "/metrics").await.0
     };
     learn(r#"["front-proxy-client"]"#);
-    assert_eq!((vouched("front-proxy-client").await, vouched("somebody").await), (200, 401));
+    assert_eq!((via_proxy("front-proxy-client").await, via_proxy("somebody").await), (200, 401));
     learn("front-proxy-client");
-    assert_eq!((vouched("front-proxy-client").await, vouched("somebody").await), (200, 401));
+    assert_eq!((via_proxy("front-proxy-client").await, via_proxy("somebody").await), (200, 401));
     learn("null");
-    assert_eq!(vouched("somebody").await, 200, "without names any is one");
+    assert_eq!(via_proxy("somebody").await, 200, "an empty list allows any name");
 }

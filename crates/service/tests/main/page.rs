@@ -10,18 +10,22 @@ use trireme_testkit::poll::TIMEOUT;
 use crate::certificates::Ca;
 
 pub(crate) async fn get(stream: impl AsyncRead + AsyncWrite + Unpin, path: &str) -> (u16, String) {
-    ask(stream, path, "").await
+    send_request(stream, path, "").await
 }
 
 /// Sends a request with these headers, each including its line ending. Returns the status code and body.
-pub(crate) async fn ask(mut stream: impl AsyncRead + AsyncWrite + Unpin, path: &str, headers: &str) -> (u16, String) {
+pub(crate) async fn send_request(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    path: &str,
+    headers: &str,
+) -> (u16, String) {
     let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // The response is valid even if the peer closes without a TLS `close_notify`.
-    let _ = stream.read_to_end(&mut answer).await;
-    let answer = String::from_utf8(answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let _ = stream.read_to_end(&mut response).await;
+    let response = String::from_utf8(response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
@@ -53,7 +57,7 @@ async fn plain() {
 }
 
 #[tokio::test]
-async fn private_pages_need_a_certificate() {
+async fn private_endpoints_need_a_certificate() {
     let ca = Ca::new("ours");
     let context = Context::new("test", CommonArgs::default());
     context.pages.add("own", || pages::Page::text(200, "ours"));
@@ -75,12 +79,12 @@ async fn private_pages_need_a_certificate() {
 }
 
 #[tokio::test]
-async fn clients_that_say_nothing_keep_nobody_from_health() {
+async fn idle_clients_do_not_block_health_checks() {
     let context = Context::new("test", CommonArgs::default());
     let address = context.serve_pages("127.0.0.1:0", None).await.unwrap().unwrap();
-    let mut silent = Vec::new();
+    let mut idle = Vec::new();
     for _ in 0..300 {
-        silent.push(TcpStream::connect(address).await.unwrap());
+        idle.push(TcpStream::connect(address).await.unwrap());
     }
     // Shorter than the timeout for a silent client.
     let health = get(TcpStream::connect(address).await.unwrap(), "/livez");

@@ -69,9 +69,9 @@ fn child() {
                 context.shutdown.cancelled().await;
                 std::fs::write(&ready, "in order").unwrap();
             }
-            "failing" => anyhow::bail!("as asked"),
+            "failing" => anyhow::bail!("injected failure"),
             "panicking" => {
-                context.tasks.spawn("needed", OnPanic::Shutdown, async { panic!("as asked") });
+                context.tasks.spawn("needed", OnPanic::Shutdown, async { panic!("injected failure") });
                 context.shutdown.cancelled().await;
             }
             _ => std::future::pending().await,
@@ -83,7 +83,7 @@ fn child() {
 }
 
 #[test]
-fn a_signal_ends_it_in_order() {
+fn a_signal_shuts_down_gracefully() {
     let dir = tempfile::tempdir().unwrap();
     for name in ["-TERM", "-INT"] {
         let ready = dir.path().join(name);
@@ -95,17 +95,17 @@ fn a_signal_ends_it_in_order() {
 }
 
 #[test]
-fn one_that_does_not_end_is_given_up() {
+fn exits_after_the_shutdown_timeout() {
     let dir = tempfile::tempdir().unwrap();
     let child = Service::start("stubborn", &dir.path().join("ready"));
     let signalled = Instant::now();
     child.signal("-TERM");
     child.end();
-    assert!(signalled.elapsed() >= LIMIT, "not before its time");
+    assert!(signalled.elapsed() >= LIMIT, "it exited before the shutdown timeout");
 }
 
 #[test]
-fn a_second_signal_ends_it_at_once() {
+fn a_second_signal_exits_immediately() {
     let dir = tempfile::tempdir().unwrap();
     let child = Service::start("impatient", &dir.path().join("ready"));
     // Simultaneous signals of the same kind are coalesced, so send two kinds.
@@ -115,7 +115,7 @@ fn a_second_signal_ends_it_at_once() {
 }
 
 #[test]
-fn a_failure_is_told_by_the_exit_code() {
+fn a_failure_sets_the_exit_code() {
     let dir = tempfile::tempdir().unwrap();
     for kind in ["failing", "panicking"] {
         Service::start(kind, &dir.path().join(kind)).end();

@@ -29,28 +29,28 @@ fn args(dir: &tempfile::TempDir, ca: &Ca, knows_clients: bool) -> ServingArgs {
 }
 
 #[tokio::test]
-async fn health_is_for_all_and_metrics_for_those_that_an_authority_vouches_for() {
-    let (ours, theirs) = (Ca::new("ours"), Ca::new("theirs"));
-    let (operator, stranger) = (ours.identity("operator"), theirs.identity("stranger"));
+async fn health_is_public_and_metrics_need_a_trusted_certificate() {
+    let (trusted, foreign) = (Ca::new("ours"), Ca::new("theirs"));
+    let (operator, untrusted) = (trusted.identity("operator"), foreign.identity("stranger"));
     for knows_clients in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         // Use an ephemeral port, set with the flag that an operator would use for all endpoints.
         let flags = CommonArgs { health_bind_address: Some("127.0.0.1:0".to_owned()), ..CommonArgs::default() };
         let context = Context::new("test", flags);
         let address =
-            context.serve_secure_pages(&args(&dir, &ours, knows_clients), 10259, None).await.unwrap().unwrap();
-        let ask = async |identity: Option<&Identity>, path: &str| {
-            let config = tls::client_config(&ours.authorities(), identity, &["h2", "http/1.1"]).unwrap();
+            context.serve_secure_pages(&args(&dir, &trusted, knows_clients), 10259, None).await.unwrap().unwrap();
+        let request_as = async |identity: Option<&Identity>, path: &str| {
+            let config = tls::client_config(&trusted.authorities(), identity, &["h2", "http/1.1"]).unwrap();
             let connector = tokio_rustls::TlsConnector::from(config);
             let stream = TcpStream::connect(address).await.unwrap();
             get(connector.connect("localhost".try_into().unwrap(), stream).await.unwrap(), path).await.0
         };
-        assert_eq!(ask(None, "/livez").await, 200);
-        assert_eq!(ask(None, "/metrics").await, 403);
-        assert_eq!(ask(None, "/debug/spans").await, 403);
-        assert_eq!(ask(Some(&operator), "/metrics").await, if knows_clients { 200 } else { 403 });
+        assert_eq!(request_as(None, "/livez").await, 200);
+        assert_eq!(request_as(None, "/metrics").await, 403);
+        assert_eq!(request_as(None, "/debug/spans").await, 403);
+        assert_eq!(request_as(Some(&operator), "/metrics").await, if knows_clients { 200 } else { 403 });
         if !knows_clients {
-            assert_eq!(ask(Some(&stranger), "/metrics").await, 403);
+            assert_eq!(request_as(Some(&untrusted), "/metrics").await, 403);
         }
         // Plain HTTP is not served.
         let plain = TcpStream::connect(address).await.unwrap();
@@ -62,7 +62,7 @@ async fn health_is_for_all_and_metrics_for_those_that_an_authority_vouches_for()
 async fn is_http(mut stream: TcpStream) -> bool {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer).await;
-    answer.starts_with(b"HTTP/1.1")
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    response.starts_with(b"HTTP/1.1")
 }

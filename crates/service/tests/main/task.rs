@@ -9,7 +9,7 @@ use trireme_service::tasks::{OnPanic, Tasks};
 use trireme_testkit::poll::TIMEOUT;
 
 #[tokio::test]
-async fn a_panic_is_logged_or_ends_the_service() {
+async fn a_panic_is_logged_or_stops_the_service() {
     let tasks = Tasks::new(CancellationToken::new());
     tasks.spawn("spare", OnPanic::Log, async { panic!("not needed") });
     tasks.spawn("needed", OnPanic::Shutdown, async { panic!("can't go on") });
@@ -19,21 +19,21 @@ async fn a_panic_is_logged_or_ends_the_service() {
 }
 
 #[tokio::test]
-async fn a_supervised_task_is_made_again_until_it_returns() {
+async fn a_supervised_task_restarts_until_it_returns() {
     let tasks = Tasks::new(CancellationToken::new());
-    let made = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&made);
+    let created = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&created);
     tasks.supervise("loop", move || {
         let count = count.fetch_add(1, Ordering::SeqCst);
         async move { assert!(count >= 3, "fall {count}") }
     });
     assert!(tasks.finish(TIMEOUT).await.is_empty());
-    assert_eq!(made.load(Ordering::SeqCst), 4);
+    assert_eq!(created.load(Ordering::SeqCst), 4);
     assert_eq!(tasks.failure(), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_does_not_end_is_named() {
+async fn unfinished_tasks_are_reported() {
     let tasks = Tasks::new(CancellationToken::new());
     tasks.spawn("stubborn", OnPanic::Log, std::future::pending());
     tasks.spawn_until_shutdown("obedient", OnPanic::Log, std::future::pending());

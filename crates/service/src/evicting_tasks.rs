@@ -7,12 +7,12 @@ use tokio::task::AbortHandle;
 
 /// Runs one task per client. At the limit it aborts the oldest, so that slow, malicious clients cannot lock others out.
 #[derive(Debug)]
-pub(crate) struct Newest {
+pub(crate) struct EvictingTasks {
     running: VecDeque<AbortHandle>,
     limit: usize,
 }
 
-impl Newest {
+impl EvictingTasks {
     /// Runs at most `limit` tasks at a time.
     pub(crate) fn new(limit: usize) -> Self {
         Self { running: VecDeque::new(), limit }
@@ -38,25 +38,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_oldest_makes_room() {
-        let mut newest = Newest::new(2);
-        let (sender, mut ended) = tokio::sync::mpsc::unbounded_channel();
+    async fn evicts_the_oldest_task() {
+        let mut tasks = EvictingTasks::new(2);
+        let (sender, mut dropped) = tokio::sync::mpsc::unbounded_channel();
         for number in 0..3 {
             let sender = sender.clone();
-            newest.spawn(async move {
+            tasks.spawn(async move {
                 // Reports when it is dropped.
-                struct End(u32, tokio::sync::mpsc::UnboundedSender<u32>);
-                impl Drop for End {
+                struct DropGuard(u32, tokio::sync::mpsc::UnboundedSender<u32>);
+                impl Drop for DropGuard {
                     fn drop(&mut self) {
                         let _ = self.1.send(self.0);
                     }
                 }
-                let _end = End(number, sender);
+                let _guard = DropGuard(number, sender);
                 std::future::pending::<()>().await;
             });
             tokio::task::yield_now().await;
         }
-        assert_eq!(ended.recv().await, Some(0));
-        assert!(ended.try_recv().is_err());
+        assert_eq!(dropped.recv().await, Some(0));
+        assert!(dropped.try_recv().is_err());
     }
 }
