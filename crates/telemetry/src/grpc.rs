@@ -85,11 +85,11 @@ where
             return Box::pin(self.inner.call(request));
         };
         let span = rpc_span(request.uri().path(), Kind::Server, Parent::Remote(parent));
-        let answer = self.inner.call(request).instrument(span.clone());
+        let result = self.inner.call(request).instrument(span.clone());
         Box::pin(async move {
-            let answer = answer.await;
-            note_status(&span, &answer, Kind::Server);
-            answer
+            let result = result.await;
+            record_status(&span, &result, Kind::Server);
+            result
         })
     }
 }
@@ -134,11 +134,11 @@ where
         if let Some(parent) = self.layer.hop.carry(span.trace_parent()) {
             set(request.headers_mut(), parent);
         }
-        let answer = self.inner.call(request).instrument(span.clone());
+        let result = self.inner.call(request).instrument(span.clone());
         Box::pin(async move {
-            let answer = answer.await;
-            note_status(&span, &answer, Kind::Client);
-            answer
+            let result = result.await;
+            record_status(&span, &result, Kind::Client);
+            result
         })
     }
 }
@@ -177,8 +177,8 @@ const SERVER_FAULTS: [tonic::Code; 6] = [
     tonic::Code::DataLoss,
 ];
 
-fn note_status<R, E: std::fmt::Display>(span: &tracing::Span, answer: &Result<::http::Response<R>, E>, kind: Kind) {
-    match answer {
+fn record_status<R, E: std::fmt::Display>(span: &tracing::Span, result: &Result<::http::Response<R>, E>, kind: Kind) {
+    match result {
         Ok(response) => {
             // An error without a message comes in the headers. One after a message comes in the trailers, which end the
             // stream.

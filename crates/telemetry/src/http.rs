@@ -109,10 +109,10 @@ where
             .attribute(HTTP_ROUTE, route)
             .attribute(URL_PATH, request.path().to_owned())
             .start();
-        let answer = self.inner.call(request).instrument(span.clone());
+        let result = self.inner.call(request).instrument(span.clone());
         Box::pin(async move {
-            let answer = answer.await;
-            let code = match &answer {
+            let result = result.await;
+            let code = match &result {
                 Ok(response) => response.status(),
                 Err(error) => error.as_response_error().status_code(),
             };
@@ -121,7 +121,7 @@ where
                 span.attribute(ERROR_TYPE, code.as_str().to_owned());
                 span.fail(code.canonical_reason().unwrap_or("server error"));
             }
-            answer
+            result
         })
     }
 }

@@ -16,7 +16,7 @@ use tracing_subscriber::{EnvFilter, Layer as _};
 
 use crate::ids::Ids;
 use crate::spans::Recent;
-use crate::{environment, export, logs, metrics_page, sampling};
+use crate::{environment, export, logs, prometheus, sampling};
 
 /// How long a shutdown waits for the last spans to be sent.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -134,7 +134,7 @@ impl Drop for Guard {
 /// is not an error.
 pub fn init(mut settings: Settings) -> Result<Guard, Error> {
     let warnings = environment::apply(&mut settings);
-    metrics_page::install();
+    prometheus::install();
     let provider = provider(&settings)?;
     opentelemetry::global::set_text_map_propagator(TraceContextPropagator::new());
 
@@ -169,7 +169,7 @@ pub fn init(mut settings: Settings) -> Result<Guard, Error> {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    tokio::spawn(metrics_page::keep_small());
+    tokio::spawn(prometheus::run_upkeep_loop());
     Ok(Guard { provider: Some(provider) })
 }
 
@@ -199,15 +199,15 @@ fn provider(settings: &Settings) -> Result<SdkTracerProvider, Error> {
 /// silenced, since they log every failed attempt to reach a collector or member. The store itself logs leader changes
 /// and unreachable members.
 fn log_filter(level: &str) -> Result<EnvFilter, Error> {
-    let asked = std::env::var(LOG_ENV).ok().filter(|text| !text.is_empty()).unwrap_or_else(|| level.to_owned());
-    let text = if asked.parse::<LevelFilter>().is_ok() {
+    let requested = std::env::var(LOG_ENV).ok().filter(|text| !text.is_empty()).unwrap_or_else(|| level.to_owned());
+    let text = if requested.parse::<LevelFilter>().is_ok() {
         format!(
-            "warn,trireme={asked},openraft=off,opentelemetry=off,opentelemetry_sdk=off,opentelemetry_otlp=off,opentelemetry-otlp=off"
+            "warn,trireme={requested},openraft=off,opentelemetry=off,opentelemetry_sdk=off,opentelemetry_otlp=off,opentelemetry-otlp=off"
         )
     } else {
-        asked.clone()
+        requested.clone()
     };
-    EnvFilter::builder().parse(&text).map_err(|error| Error::LogLevel(asked, error.to_string()))
+    EnvFilter::builder().parse(&text).map_err(|error| Error::LogLevel(requested, error.to_string()))
 }
 
 #[cfg(test)]

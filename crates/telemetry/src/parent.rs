@@ -145,7 +145,7 @@ mod tests {
     const EXAMPLE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn the_example_of_the_standard() {
+    fn parses_the_w3c_example() {
         let parent = TraceParent::parse(EXAMPLE).unwrap();
         assert_eq!(parent.to_string(), EXAMPLE);
         assert_eq!(parent.trace_id().to_string(), "4bf92f3577b34da6a3ce929d0e0e4736");
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused() {
+    fn rejects_malformed_headers() {
         for bad in [
             "",
             "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7",
@@ -179,14 +179,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_refused_or_comes_back(text in "\\PC{0,70}") {
+        fn any_text_is_rejected_or_round_trips(text in "\\PC{0,70}") {
             if let Some(parent) = TraceParent::parse(&text) {
                 prop_assert_eq!(TraceParent::parse(&parent.to_string()), Some(parent));
             }
         }
 
         #[test]
-        fn every_parent_comes_back(trace in any::<[u8; 16]>(), span in any::<[u8; 8]>(), sampled: bool) {
+        fn every_parent_round_trips(trace in any::<[u8; 16]>(), span in any::<[u8; 8]>(), sampled: bool) {
             if let Some(parent) = TraceParent::new(trace, span, sampled) {
                 prop_assert_eq!(TraceParent::parse(&parent.to_string()), Some(parent));
             }

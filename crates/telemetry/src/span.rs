@@ -128,11 +128,11 @@ impl Builder {
             return span;
         }
         // An unsampled remote parent makes this span unsampled too.
-        let is_seen = !matches!(self.parent, Parent::Remote(parent) if !parent.sampled());
-        for attribute in self.attributes.into_iter().filter(|_| is_seen) {
+        let is_sampled = !matches!(self.parent, Parent::Remote(parent) if !parent.sampled());
+        for attribute in self.attributes.into_iter().filter(|_| is_sampled) {
             span.set_attribute(attribute.key, attribute.value);
         }
-        for link in self.links.into_iter().filter(|_| is_seen) {
+        for link in self.links.into_iter().filter(|_| is_sampled) {
             span.add_link(link.to_context());
         }
         // Neither call fails: the span was made above and is not built yet, or there is no OpenTelemetry layer.
@@ -191,7 +191,7 @@ impl SpanExt for tracing::Span {
 
     fn join(&self, parent: TraceParent) {
         let joined = self.set_parent(Context::new().with_remote_span_context(parent.to_context()));
-        debug_assert!(!matches!(joined, Err(SetParentError::AlreadyStarted)), "the span has begun already");
+        debug_assert!(!matches!(joined, Err(SetParentError::AlreadyStarted)), "the span has already started");
     }
 
     fn fail(&self, why: impl Into<Cow<'static, str>>) {

@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::TraceParent;
 
 /// The number of root spans to retain, and the number of other spans.
-const KEPT: usize = 512;
+const CAPACITY: usize = 512;
 
 /// A finished span.
 #[derive(Clone, Debug, Serialize)]
@@ -56,7 +56,7 @@ pub struct Recent {
 
 #[derive(Debug, Default)]
 struct Rings {
-    beginnings: VecDeque<SpanData>,
+    roots: VecDeque<SpanData>,
     others: VecDeque<SpanData>,
 }
 
@@ -70,24 +70,24 @@ impl Recent {
     /// This process's instance.
     pub fn global() -> &'static Self {
         static RECENT: OnceLock<Recent> = OnceLock::new();
-        RECENT.get_or_init(|| Self::new(KEPT))
+        RECENT.get_or_init(|| Self::new(CAPACITY))
     }
 
     /// The spans in start order, optionally only those of `trace_id` (hexadecimal).
     #[must_use]
     pub fn spans(&self, trace_id: Option<&str>) -> Vec<Finished> {
-        let mut kept: Vec<SpanData> = {
+        let mut finished: Vec<SpanData> = {
             let rings = self.rings.lock();
-            rings.beginnings.iter().chain(&rings.others).cloned().collect()
+            rings.roots.iter().chain(&rings.others).cloned().collect()
         };
-        kept.sort_by_key(|span| span.start_time);
-        kept.into_iter().map(Finished::from).filter(|span| trace_id.is_none_or(|id| span.trace_id == id)).collect()
+        finished.sort_by_key(|span| span.start_time);
+        finished.into_iter().map(Finished::from).filter(|span| trace_id.is_none_or(|id| span.trace_id == id)).collect()
     }
 
     fn push(&self, span: SpanData) {
         let mut rings = self.rings.lock();
-        let begins = span.parent_span_id == SpanId::INVALID;
-        let ring = if begins { &mut rings.beginnings } else { &mut rings.others };
+        let is_root = span.parent_span_id == SpanId::INVALID;
+        let ring = if is_root { &mut rings.roots } else { &mut rings.others };
         if ring.len() >= self.capacity {
             ring.pop_front();
         }
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_beginning_of_a_large_trace_is_kept() {
+    fn the_root_of_a_large_trace_is_retained() {
         let recent = Recent::new(4);
         let provider = SdkTracerProvider::builder().with_span_processor(recent.clone()).build();
         let tracer = provider.tracer("test");

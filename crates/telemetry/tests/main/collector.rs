@@ -22,13 +22,13 @@ impl TraceService for Collector {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
-        let mut kept = self.spans.lock().unwrap();
+        let mut finished = self.spans.lock().unwrap();
         for resource in request.into_inner().resource_spans {
             let attributes = resource.resource.unwrap().attributes;
             let service = attributes.iter().find(|a| a.key == "service.name").unwrap();
             let Some(Value::StringValue(service)) = service.value.clone().unwrap().value else { panic!("no name") };
             for scope in resource.scope_spans {
-                kept.extend(scope.spans.into_iter().map(|span| (service.clone(), span)));
+                finished.extend(scope.spans.into_iter().map(|span| (service.clone(), span)));
             }
         }
         Ok(Response::new(ExportTraceServiceResponse::default()))
@@ -51,13 +51,13 @@ impl Collector {
 
     /// The spans by name.
     pub(crate) fn by_name(&self) -> BTreeMap<String, Span> {
-        let kept = self.spans.lock().unwrap();
-        kept.iter().map(|(_, span)| (span.name.clone(), span.clone())).collect()
+        let finished = self.spans.lock().unwrap();
+        finished.iter().map(|(_, span)| (span.name.clone(), span.clone())).collect()
     }
 
     pub(crate) fn services(&self) -> Vec<String> {
-        let kept = self.spans.lock().unwrap();
-        let mut services: Vec<_> = kept.iter().map(|(service, _)| service.clone()).collect();
+        let finished = self.spans.lock().unwrap();
+        let mut services: Vec<_> = finished.iter().map(|(service, _)| service.clone()).collect();
         services.sort();
         services.dedup();
         services

@@ -35,14 +35,14 @@ async fn grpc_server() -> String {
 /// An actix-web server behind the tracing middleware.
 fn http_server() -> String {
     use actix_web::{App, HttpResponse, HttpServer, web};
-    async fn answer() -> HttpResponse {
+    async fn response() -> HttpResponse {
         match current() {
             Some(seen) => HttpResponse::InternalServerError().body(seen.to_string()),
             None => HttpResponse::Ok().finish(),
         }
     }
     let server = HttpServer::new(|| {
-        App::new().wrap(http::ServerTrace::new(Hop::Apiserver)).route("/pods/{name}", web::get().to(answer))
+        App::new().wrap(http::ServerTrace::new(Hop::Apiserver)).route("/pods/{name}", web::get().to(response))
     })
     .workers(1)
     .disable_signals()
@@ -64,9 +64,9 @@ async fn get(address: &str, path: &str) -> String {
     }
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
     stream.write_all(format!("{request}\r\n").as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 async fn check(address: &str, service: &str) -> Result<(), tonic::Status> {
@@ -89,11 +89,11 @@ async fn a_trace_as_the_collector_sees_it() {
     let settings = Settings { otlp_endpoint: Some(address.to_string()), ..Settings::new("apiserver") };
     let guard = trireme_telemetry::init(settings).unwrap();
     let (grpc_address, http_address) = (grpc_server().await, http_server());
-    let far = TraceParent::new([9; 16], [8; 8], true).unwrap();
+    let remote = TraceParent::new([9; 16], [8; 8], true).unwrap();
 
     // Two roots in the given trace, as two requests of one command.
     for name in ["first", "second"] {
-        let root = span(name).kind(Kind::Server).parent(Parent::RootWithTraceId(GIVEN)).link(far).start();
+        let root = span(name).kind(Kind::Server).parent(Parent::RootWithTraceId(GIVEN)).link(remote).start();
         async {
             check(&grpc_address, "").await.unwrap();
         }
@@ -101,7 +101,7 @@ async fn a_trace_as_the_collector_sees_it() {
         .await;
     }
     // A child of a span of another process, which makes an HTTP request and a gRPC call that fail.
-    let child = start("reaction", Parent::Remote(far), &[]);
+    let child = start("reaction", Parent::Remote(remote), &[]);
     let child_name = child.trace_parent().unwrap();
     let seen_by_server = async {
         assert_eq!(check(&grpc_address, "unknown").await.unwrap_err().code(), tonic::Code::NotFound);
@@ -118,7 +118,7 @@ async fn a_trace_as_the_collector_sees_it() {
     drop(start("own root", Parent::Root, &[]));
     // The parent is set after the span has started.
     let late = start("late", Parent::Root, &[]);
-    late.join(far);
+    late.join(remote);
     drop(late);
     drop(span("unsampled").parent(Parent::Remote(TraceParent::new([7; 16], [7; 8], false).unwrap())).start());
     guard.flush().await;

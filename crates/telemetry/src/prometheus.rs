@@ -10,13 +10,13 @@ const BUCKETS: &[f64] =
     &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
 
 /// How often histograms are aggregated. Until then they retain every sample, whether or not the metrics are scraped.
-const SUM_UP: Duration = Duration::from_secs(5);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-static PAGE: OnceLock<PrometheusHandle> = OnceLock::new();
+static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 
 /// Installs the recorder for the `metrics` macros, once per process.
 pub(crate) fn install() {
-    PAGE.get_or_init(|| {
+    HANDLE.get_or_init(|| {
         let builder = PrometheusBuilder::new();
         // This fails only for empty buckets, and the constant is not empty.
         let builder = builder.set_buckets(BUCKETS).unwrap_or_else(|_| PrometheusBuilder::new());
@@ -29,11 +29,11 @@ pub(crate) fn install() {
 }
 
 /// Aggregates histograms periodically for the life of the process.
-pub(crate) async fn keep_small() {
+pub(crate) async fn run_upkeep_loop() {
     loop {
-        tokio::time::sleep(SUM_UP).await;
-        if let Some(page) = PAGE.get() {
-            page.run_upkeep();
+        tokio::time::sleep(UPKEEP_INTERVAL).await;
+        if let Some(handle) = HANDLE.get() {
+            handle.run_upkeep();
         }
     }
 }
@@ -41,8 +41,8 @@ pub(crate) async fn keep_small() {
 /// The metrics of this process in Prometheus' text format. Empty before [`crate::init`].
 #[must_use]
 pub fn metrics_text() -> String {
-    PAGE.get().map_or_else(String::new, |page| {
-        page.run_upkeep();
-        page.render()
+    HANDLE.get().map_or_else(String::new, |handle| {
+        handle.run_upkeep();
+        handle.render()
     })
 }
