@@ -35,7 +35,7 @@ impl BusArgs {
         let identity = self.nats_cert_file.clone().zip(self.nats_key_file.clone());
         if identity.is_none() && self.nats_creds_file.is_none() && !address.contains('@') {
             tracing::warn!(
-                "the NATS server is reached without credentials: whoever else reaches it can put objects into the API \
+                "connecting to NATS without credentials; any client that can reach it can inject objects into the API \
                  servers' caches"
             );
         }

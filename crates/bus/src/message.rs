@@ -65,11 +65,11 @@ pub(crate) struct Wire {
     pub(crate) kind: Kind,
     pub(crate) span: Option<TraceParent>,
     /// Duplicates part of the payload, for people who inspect the subject.
-    described: Described,
+    header_fields: HeaderFields,
 }
 
 #[derive(Clone, Debug)]
-struct Described {
+struct HeaderFields {
     cluster_id: u64,
     incarnation: String,
     term: u64,
@@ -93,24 +93,24 @@ impl Wire {
             message.events.clear();
             message.headers_only = true;
         }
-        let described = Described {
+        let header_fields = HeaderFields {
             cluster_id: message.cluster_id,
             incarnation: message.incarnation.clone(),
             term: message.term,
             revision: message.revision,
             previous_revision: message.previous_revision,
         };
-        Self { payload: message.encode_to_vec().into(), kind, span, described }
+        Self { payload: message.encode_to_vec().into(), kind, span, header_fields }
     }
 
     pub(crate) fn headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         headers.insert(KIND, if self.kind == Kind::Head { HEAD } else { REVISION });
-        headers.insert("cluster-id", format!("{:016x}", self.described.cluster_id));
-        headers.insert("incarnation", self.described.incarnation.as_str());
-        headers.insert("term", self.described.term.to_string());
-        headers.insert("revision", self.described.revision.to_string());
-        headers.insert("previous-revision", self.described.previous_revision.to_string());
+        headers.insert("cluster-id", format!("{:016x}", self.header_fields.cluster_id));
+        headers.insert("incarnation", self.header_fields.incarnation.as_str());
+        headers.insert("term", self.header_fields.term.to_string());
+        headers.insert("revision", self.header_fields.revision.to_string());
+        headers.insert("previous-revision", self.header_fields.previous_revision.to_string());
         if let Some(span) = self.span {
             headers.insert("traceparent", span.to_string());
         }
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn there_and_back() {
+    fn messages_round_trip() {
         let span = TraceParent::new([1; 16], [2; 8], true);
         let wire = Wire::new(message(10), Kind::Revision, span);
         let expected = Hint::Revision { message: message(10), span };
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_one_travels_without_its_events() {
+    fn a_large_message_is_sent_without_its_events() {
         let wire = Wire::new(message(LARGEST), Kind::Revision, None);
         assert!(wire.payload.len() < 100);
         let Some(Hint::Revision { message, .. }) = read_local(&wire) else { panic!("no revision") };
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_ignored() {
+    fn foreign_messages_are_ignored() {
         let wire = Wire::new(message(1), Kind::Revision, None);
         assert_eq!(read(wire.payload.clone(), None), None);
         assert_eq!(read(Bytes::from_static(b"\xff\xff"), Some(&wire.headers())), None);

@@ -15,7 +15,7 @@ use crate::transport::Bus;
 /// How often the head is published.
 pub const HEAD_EVERY: Duration = Duration::from_millis(250);
 /// The queue's capacity in revisions; further ones are dropped.
-const QUEUE: usize = 4096;
+const QUEUE_CAPACITY: usize = 4096;
 
 /// Returns the leader's position, or `None` unless this member leads and a quorum confirmed it within the election
 /// timeout.
@@ -31,7 +31,7 @@ pub struct Publisher {
 
 impl Publisher {
     pub(crate) fn start(bus: Bus, heads: impl HeadSource) -> Self {
-        let (queue, waiting) = mpsc::channel(QUEUE);
+        let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
         let task = tokio::spawn(run(bus, heads, waiting));
         Self { queue, task }
     }

@@ -82,8 +82,8 @@ pub struct Sequence {
     /// The highest target, and when it was set.
     target: (i64, Instant),
     last_head: Instant,
-    /// [`Missing::Silent`] was told for the present silence.
-    silence_told: bool,
+    /// [`Missing::Silent`] has been reported since the last head.
+    silence_reported: bool,
 }
 
 impl Sequence {
@@ -98,7 +98,7 @@ impl Sequence {
             behind: None,
             target: (revision, now),
             last_head: now,
-            silence_told: false,
+            silence_reported: false,
         }
     }
 
@@ -116,13 +116,13 @@ impl Sequence {
 
     /// Classifies a message. [`Verdict::Deliver`] marks it as delivered.
     pub fn message(&mut self, position: &Position<'_>, now: Instant) -> Verdict {
-        if let Some(refusal) = self.refuse(position.cluster_id, position.incarnation, position.term) {
-            return refusal;
+        if let Some(rejection) = self.check_source(position.cluster_id, position.incarnation, position.term) {
+            return rejection;
         }
         if position.revision <= self.delivered {
             return Verdict::Known;
         }
-        self.aim(position.revision, now);
+        self.raise_target(position.revision, now);
         if position.headers_only {
             return Verdict::Gap { from: self.delivered + 1, to: position.revision };
         }
@@ -136,18 +136,18 @@ impl Sequence {
     /// Handles a head. Returns [`Verdict::Known`] if it was accepted, or else why not. Missing revisions become due
     /// only later, since their messages may still be in flight.
     pub fn head(&mut self, head: &Head, now: Instant) -> Verdict {
-        if let Some(refusal) = self.refuse(head.cluster_id, &head.incarnation, head.term) {
-            return refusal;
+        if let Some(rejection) = self.check_source(head.cluster_id, &head.incarnation, head.term) {
+            return rejection;
         }
         self.last_head = now;
-        self.silence_told = false;
-        self.aim(head.revision, now);
+        self.silence_reported = false;
+        self.raise_target(head.revision, now);
         Verdict::Known
     }
 
     /// Records that a read index showed the store to have this revision.
     pub fn expect(&mut self, revision: i64, now: Instant) {
-        self.aim(revision, now);
+        self.raise_target(revision, now);
     }
 
     /// Records that everything up to `revision` was delivered from the store.
@@ -168,8 +168,8 @@ impl Sequence {
             self.behind = Some((to, now));
             return Some(Missing::Gap { from: self.delivered + 1, to });
         }
-        if self.silent(now) && !self.silence_told {
-            self.silence_told = true;
+        if self.silent(now) && !self.silence_reported {
+            self.silence_reported = true;
             return Some(Missing::Silent);
         }
         None
@@ -180,7 +180,7 @@ impl Sequence {
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let behind = self.behind.map(|(_, since)| since + BEHIND);
-        let silence = (!self.silence_told).then(|| self.last_head + SILENCE);
+        let silence = (!self.silence_reported).then(|| self.last_head + SILENCE);
         behind.into_iter().chain(silence).min()
     }
 
@@ -190,7 +190,7 @@ impl Sequence {
         now.duration_since(self.last_head) >= SILENCE
     }
 
-    fn refuse(&mut self, cluster_id: u64, incarnation: &str, term: u64) -> Option<Verdict> {
+    fn check_source(&mut self, cluster_id: u64, incarnation: &str, term: u64) -> Option<Verdict> {
         if cluster_id != self.cluster_id {
             return Some(Verdict::OtherCluster);
         }
@@ -204,7 +204,7 @@ impl Sequence {
         None
     }
 
-    fn aim(&mut self, revision: i64, now: Instant) {
+    fn raise_target(&mut self, revision: i64, now: Instant) {
         if revision > self.target.0 {
             self.target = (revision, now);
         }
@@ -331,19 +331,19 @@ mod tests {
 
     /// What the network does with one message.
     #[derive(Clone, Debug)]
-    enum Fate {
+    enum Delivery {
         Arrives,
         Lost,
-        Doubled,
+        Duplicated,
         Late(usize),
     }
 
-    fn fate() -> impl Strategy<Value = Fate> {
+    fn delivery() -> impl Strategy<Value = Delivery> {
         prop_oneof![
-            4 => Just(Fate::Arrives),
-            1 => Just(Fate::Lost),
-            1 => Just(Fate::Doubled),
-            1 => (1usize..6).prop_map(Fate::Late),
+            4 => Just(Delivery::Arrives),
+            1 => Just(Delivery::Lost),
+            1 => Just(Delivery::Duplicated),
+            1 => (1usize..6).prop_map(Delivery::Late),
         ]
     }
 
@@ -352,23 +352,23 @@ mod tests {
         /// delivered after a head.
         #[test]
         fn each_revision_once_and_in_order(
-            steps in prop::collection::vec((1i64..4, fate(), any::<bool>(), 0u64..2), 1..60),
+            steps in prop::collection::vec((1i64..4, delivery(), any::<bool>(), 0u64..2), 1..60),
         ) {
             // The store's history: revisions with gaps, in rising terms.
             let mut history = Vec::new();
             let (mut revision, mut term) = (10, 1);
             let mut arrivals: Vec<(usize, Position<'static>)> = Vec::new();
-            for (index, (jump, fate, headers_only, later_term)) in steps.iter().enumerate() {
+            for (index, (jump, delivery, headers_only, later_term)) in steps.iter().enumerate() {
                 let previous = revision;
                 revision += jump;
                 term += later_term;
                 history.push(revision);
                 let position = Position { headers_only: *headers_only, ..at(term, previous, revision) };
-                match fate {
-                    Fate::Arrives => arrivals.push((index, position)),
-                    Fate::Lost => {}
-                    Fate::Doubled => arrivals.extend([(index, position), (index + 3, position)]),
-                    Fate::Late(by) => arrivals.push((index + by, position)),
+                match delivery {
+                    Delivery::Arrives => arrivals.push((index, position)),
+                    Delivery::Lost => {}
+                    Delivery::Duplicated => arrivals.extend([(index, position), (index + 3, position)]),
+                    Delivery::Late(by) => arrivals.push((index + by, position)),
                 }
             }
             arrivals.sort_by_key(|(when, _)| *when);

@@ -18,7 +18,7 @@ const LOCAL_CAPACITY: usize = 4096;
 const NATS_CAPACITY: usize = 16 * 1024;
 
 /// How long the server may take to confirm a subscription.
-const ROUND_TRIP: Duration = Duration::from_secs(1);
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How to reach a NATS server.
 #[derive(Clone, Debug, Default)]
@@ -77,7 +77,7 @@ impl Bus {
             .ping_interval(Duration::from_secs(5))
             .subscription_capacity(NATS_CAPACITY)
             .event_callback(move |event| {
-                note(&event, &events, &warned);
+                on_connection_event(&event, &events, &warned);
                 async {}
             });
         if let Some(ca) = &options.ca_file {
@@ -121,7 +121,7 @@ impl Bus {
                 let interruptions = interruptions.subscribe();
                 let messages = client.subscribe(subject(cluster_id)).await.map_err(|_| Error::Closed)?;
                 // Without a connection there is nothing to wait for: the client subscribes when it has one.
-                if self.connected() && tokio::time::timeout(ROUND_TRIP, round_trip(client)).await.is_err() {
+                if self.connected() && tokio::time::timeout(SUBSCRIBE_TIMEOUT, round_trip(client)).await.is_err() {
                     tracing::debug!("the bus did not confirm the subscription in time");
                 }
                 Ok(Subscriber::nats(messages, interruptions))
@@ -160,16 +160,16 @@ impl Bus {
 /// Waits until the server has processed everything that this client has sent.
 async fn round_trip(client: &async_nats::Client) -> Option<()> {
     let inbox = client.new_inbox();
-    let mut answers = client.subscribe(inbox.clone()).await.ok()?;
+    let mut replies = client.subscribe(inbox.clone()).await.ok()?;
     client.publish(inbox, bytes::Bytes::new()).await.ok()?;
-    answers.next().await.map(drop)
+    replies.next().await.map(drop)
 }
 
 /// The message was not sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dropped;
 
-fn note(event: &async_nats::Event, interruptions: &broadcast::Sender<()>, warned: &AtomicBool) {
+fn on_connection_event(event: &async_nats::Event, interruptions: &broadcast::Sender<()>, warned: &AtomicBool) {
     match event {
         async_nats::Event::Connected => {
             warned.store(false, Ordering::Relaxed);

@@ -59,7 +59,7 @@ async fn connected(bus: &Bus) {
 
 async fn revisions_and_heads(publishing: Bus, listening: Bus) {
     let mut subscriber = listening.subscribe(CLUSTER).await.unwrap();
-    let mut stranger = listening.subscribe(CLUSTER + 1).await.unwrap();
+    let mut other_cluster = listening.subscribe(CLUSTER + 1).await.unwrap();
     let (publisher, head) = leader(&publishing);
     for revision in 1..=100 {
         publisher.publish(message(revision), None);
@@ -72,7 +72,7 @@ async fn revisions_and_heads(publishing: Bus, listening: Bus) {
     // Another cluster's subscriber received none of it: its first message is that cluster's.
     publisher.publish(BusMessage { cluster_id: CLUSTER + 1, ..message(7) }, None);
     assert!(
-        matches!(next(&mut stranger).await, Hint::Revision { message, .. } if (message.cluster_id, message.revision) == (CLUSTER + 1, 7))
+        matches!(next(&mut other_cluster).await, Hint::Revision { message, .. } if (message.cluster_id, message.revision) == (CLUSTER + 1, 7))
     );
 }
 
@@ -89,7 +89,7 @@ async fn revisions_and_heads_inside_the_process() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_inside_the_process_is_told() {
+async fn a_slow_in_process_subscriber_is_interrupted() {
     let bus = Bus::in_process();
     let mut subscriber = bus.subscribe(CLUSTER).await.unwrap();
     let (publisher, _) = leader(&bus);
@@ -107,7 +107,7 @@ async fn a_slow_reader_inside_the_process_is_told() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_is_no_error() {
+async fn an_unavailable_server_is_not_an_error() {
     let mut server = Server::start();
     let url = server.url();
     server.kill();
@@ -132,7 +132,7 @@ async fn a_server_that_is_not_there_is_no_error() {
 }
 
 #[tokio::test]
-async fn what_a_dead_server_loses_is_found() {
+async fn messages_lost_in_an_outage_are_detected() {
     let mut server = Server::start();
     let publishing = nats(&server, "store").await;
     let listening = nats(&server, "apiserver").await;
