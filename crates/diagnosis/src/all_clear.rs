@@ -57,7 +57,9 @@ fn gap(facts: &Facts, object: &Object) -> Option<String> {
         | "Pod"
         | "PodDisruptionBudget"
         | "Service" => &[],
-        kind if workload::is_one(kind) || PASSIVE.contains(&kind) || generic::good_condition(object).is_some() => &[],
+        kind if workload::is_workload(kind) || PASSIVE.contains(&kind) || generic::good_condition(object).is_some() => {
+            &[]
+        }
         kind => return Some(format!("there are no rules for the kind {kind}, and it has no Ready condition")),
     };
     needed.iter().find(|kind| !facts.knows(kind)).map(|kind| format!("its {kind}s could not all be read"))
@@ -74,7 +76,7 @@ fn state(object: &Object) -> String {
                 _ => String::new(),
             }
         }
-        kind if workload::is_one(kind) => format!(": {}", workload::count(object)),
+        kind if workload::is_workload(kind) => format!(": {}", workload::count(object)),
         _ => generic::good_condition(object).map(|good| format!(": it is {}", good.kind)).unwrap_or_default(),
     }
 }

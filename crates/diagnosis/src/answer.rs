@@ -15,7 +15,7 @@ pub(crate) const NOT_CHECKED: &str = "NotChecked";
 /// A component that can block an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[allow(missing_docs, reason = "the names say it")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Component {
     /// The user's request or spec.
     Client,
@@ -75,7 +75,7 @@ pub struct Evidence {
 
 /// Where evidence comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[allow(missing_docs, reason = "the names say it")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Source {
     Event,
     Condition,
@@ -129,7 +129,7 @@ impl Answer {
 
     /// Adds an event as evidence, and takes the start time from it.
     pub(crate) fn event(self, event: &Object) -> Self {
-        let since = event.event_began();
+        let since = event.event_first();
         let reference = format!("{} {}", event.regarding(), event.text("/reason"));
         self.since(since).evidence(Source::Event, reference, event.note())
     }

@@ -2,10 +2,10 @@
 
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
-use crate::leaders::{Leader, Standing};
+use crate::leaders::{Leader, LeaderState};
 use crate::object::{Condition, Object};
-use crate::words::quoted;
-use crate::{refusal, workload};
+use crate::text::quoted;
+use crate::{denial, workload};
 
 /// The conditions that scaling needs, in the order that the controller evaluates them.
 const NEEDED: [&str; 2] = ["AbleToScale", "ScalingActive"];
@@ -20,7 +20,7 @@ pub(crate) fn answer(facts: &Facts, scaler: &Object) -> Option<Answer> {
 
 /// Its status is missing, or left over from controllers that have stopped.
 fn unevaluated(facts: &Facts, scaler: &Object) -> Option<Answer> {
-    if matches!(Leader::Controllers.standing(facts), Standing::Silent(_)) {
+    if matches!(Leader::Controllers.state(facts), LeaderState::Expired(_)) {
         return Some(workload::controllers(facts, scaler, "does not evaluate it"));
     }
     let is_overdue = scaler.written().is_some_and(|at| facts.age(at) > EVALUATED_WITHIN);
@@ -56,37 +56,37 @@ fn failing(facts: &Facts, scaler: &Object) -> Option<Answer> {
     let bad = NEEDED.into_iter().filter_map(|kind| scaler.condition(kind)).find(|bad| bad.status == "False")?;
     let reference = |field: &str| scaler.text(&format!("/spec/scaleTargetRef/{field}"));
     let (kind, name) = (reference("kind"), reference("name"));
-    let says = |words: &str| bad.message.contains(words);
-    let measures = bad.reason.starts_with("FailedGet") && bad.reason != "FailedGetScale";
+    let mentions = |words: &str| bad.message.contains(words);
+    let is_metrics_failure = bad.reason.starts_with("FailedGet") && bad.reason != "FailedGetScale";
     // Pods that do not run are not measured.
-    let target = facts.find(kind, scaler.namespace(), name).filter(|_| measures);
+    let target = facts.find(kind, scaler.namespace(), name).filter(|_| is_metrics_failure);
     if let Some(cause) = target.and_then(|target| workload::answer(facts, target)) {
         return Some(cause.condition(scaler, &bad));
     }
     if let Some(cause) = metrics_api(facts, scaler, &bad) {
         return Some(cause.condition(scaler, &bad));
     }
-    let refused = refusal::answer(&scaler.to_string(), bad.message);
+    let refused = denial::answer(&scaler.to_string(), bad.message);
     if let Some(refused) = refused.filter(|answer| answer.component == Component::Authorization) {
         return Some(refused.condition(scaler, &bad));
     }
     let (component, next) = match bad.reason {
         "ScalingDisabled" => {
-            let n = crate::words::flag(scaler.namespace());
+            let n = crate::text::flag(scaler.namespace());
             (
                 Component::Client,
                 format!("kubectl scale {} {} --replicas=1{n}", quoted(&kind.to_lowercase()), quoted(name)),
             )
         }
-        "FailedGetScale" if says("not found") => (Component::Client, format!("check that {kind} {name} exists")),
-        _ if says("missing request for") => {
+        "FailedGetScale" if mentions("not found") => (Component::Client, format!("check that {kind} {name} exists")),
+        _ if mentions("missing request for") => {
             (Component::Client, format!("set a request for the measured resource on every container of {kind} {name}"))
         }
         "AmbiguousSelector" => (Component::Client, "keep one autoscaler per workload".to_owned()),
-        _ if says("did not receive metrics") || says("no metrics returned from resource") => {
+        _ if mentions("did not receive metrics") || mentions("no metrics returned from resource") => {
             (Component::Controllers, "new Pods have metrics after about a minute: kubectl top pods".to_owned())
         }
-        _ if measures => {
+        _ if is_metrics_failure => {
             (Component::Controllers, "check that a metrics server is running: kubectl get apiservices".to_owned())
         }
         _ => (Component::Controllers, "check the controller logs".to_owned()),

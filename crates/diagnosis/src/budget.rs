@@ -6,33 +6,33 @@ use trireme_machinery::meta::MIRROR;
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::words::quoted;
+use crate::text::quoted;
 use crate::{pod, workload};
 
 /// Why a budget allows no disruption.
 pub(crate) fn answer(facts: &Facts, budget: &Object) -> Option<Answer> {
-    if is_unseen(budget) {
+    if is_unobserved(budget) {
         let answer = workload::controllers(facts, budget, "has not counted its Pods yet, so it allows no evictions");
         return Some(answer.field(budget, "status.observedGeneration", "behind metadata.generation"));
     }
-    let refuses = budget.condition("DisruptionAllowed").filter(|condition| condition.status != "True")?;
-    if refuses.reason == "SyncFailed" {
+    let disallowed = budget.condition("DisruptionAllowed").filter(|condition| condition.status != "True")?;
+    if disallowed.reason == "SyncFailed" {
         let sentence =
-            format!("The controllers cannot compute the allowed disruptions of {budget}: {}", refuses.message);
-        return Some(Answer::new(Component::Controllers, "SyncFailed", sentence).condition(budget, &refuses));
+            format!("The controllers cannot compute the allowed disruptions of {budget}: {}", disallowed.message);
+        return Some(Answer::new(Component::Controllers, "SyncFailed", sentence).condition(budget, &disallowed));
     }
-    let ended = |pod: &Object| matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
+    let is_finished = |pod: &Object| matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
     let unready: Vec<&Object> =
-        facts.all("Pod").filter(|pod| covers(budget, pod) && !ended(pod) && !pod::is_ready(pod)).collect();
+        facts.all("Pod").filter(|pod| covers(budget, pod) && !is_finished(pod) && !pod::is_ready(pod)).collect();
     // Once these Pods are healthy, the budget may allow a disruption.
     if let Some(cause) = workload::of_pods(facts, &unready) {
-        return Some(cause.condition(budget, &refuses));
+        return Some(cause.condition(budget, &disallowed));
     }
     let sentence = match budget.number("/status/expectedPods") {
         Some(0) => format!("{budget} covers no Pod."),
         _ => format!("{budget} allows no evictions: {}.", count(budget)),
     };
-    let answer = Answer::new(Component::Client, "InsufficientPods", sentence).condition(budget, &refuses);
+    let answer = Answer::new(Component::Client, "InsufficientPods", sentence).condition(budget, &disallowed);
     Some(answer.next("add a replica or relax the budget"))
 }
 
@@ -41,9 +41,9 @@ pub(crate) fn cordoned(facts: &Facts, node: &Object) -> Option<Answer> {
     if node.at("/spec/unschedulable") != true {
         return None;
     }
-    let answer = match keeper(facts, node) {
+    let answer = match blocking_budget(facts, node) {
         Some((budget, pod)) => {
-            let n = crate::words::flag(budget.namespace());
+            let n = crate::text::flag(budget.namespace());
             let sentence = format!(
                 "{node} is healthy but cordoned: it accepts no new Pods. Draining it waits for {budget}, which protects \
                  {pod}: {}.",
@@ -63,27 +63,27 @@ pub(crate) fn cordoned(facts: &Facts, node: &Object) -> Option<Answer> {
 }
 
 /// A Pod that a drain of the node cannot evict now, and the budget that protects it.
-fn keeper<'a>(facts: &'a Facts, node: &Object) -> Option<(&'a Object, &'a Object)> {
-    let leaves = |pod: &&Object| {
+fn blocking_budget<'a>(facts: &'a Facts, node: &Object) -> Option<(&'a Object, &'a Object)> {
+    let is_drained = |pod: &&Object| {
         let is_daemon = |owner: &serde_json::Value| owner["kind"] == "DaemonSet" && owner["controller"] == true;
         let stays = !pod.annotation(MIRROR).is_empty() || pod.list("/metadata/ownerReferences").iter().any(is_daemon);
         pod.text("/spec/nodeName") == node.name() && !stays
     };
-    facts.all("Pod").filter(leaves).find_map(|pod| {
-        let holds = |budget: &&Object| covers(budget, pod) && keeps(budget, pod);
+    facts.all("Pod").filter(is_drained).find_map(|pod| {
+        let holds = |budget: &&Object| covers(budget, pod) && protects(budget, pod);
         Some((facts.all("PodDisruptionBudget").find(holds)?, pod))
     })
 }
 
 /// Whether its status is behind its spec, in which case the API server evicts nothing.
-fn is_unseen(budget: &Object) -> bool {
+fn is_unobserved(budget: &Object) -> bool {
     budget.number("/status/observedGeneration").unwrap_or_default()
         < budget.number("/metadata/generation").unwrap_or_default()
 }
 
 /// `it needs 1 healthy, and has 1`.
 fn count(budget: &Object) -> String {
-    if is_unseen(budget) {
+    if is_unobserved(budget) {
         return "its Pods have not been counted yet".to_owned();
     }
     let number = |field: &str| budget.number(&format!("/status/{field}")).unwrap_or_default();
@@ -96,15 +96,15 @@ fn covers(budget: &Object, pod: &Object) -> bool {
 }
 
 /// Whether the Pod may be evicted regardless of budgets, which protect only running Pods.
-fn is_free(pod: &Object) -> bool {
+fn is_always_evictable(pod: &Object) -> bool {
     pod.deleted().is_some() || matches!(pod.text("/status/phase"), "Succeeded" | "Failed" | "Pending")
 }
 
-fn keeps(budget: &Object, pod: &Object) -> bool {
+fn protects(budget: &Object, pod: &Object) -> bool {
     let number = |field: &str| budget.number(&format!("/status/{field}")).unwrap_or_default();
     let (healthy, wanted) = (number("currentHealthy"), number("desiredHealthy"));
     // An unready Pod does not count as healthy, so evicting it does not affect the budget.
-    let counts_not = !pod::is_ready(pod)
+    let is_exempt = !pod::is_ready(pod)
         && (budget.text("/spec/unhealthyPodEvictionPolicy") == "AlwaysAllow" || (wanted > 0 && healthy >= wanted));
-    !is_free(pod) && !counts_not && (is_unseen(budget) || number("disruptionsAllowed") <= 0)
+    !is_always_evictable(pod) && !is_exempt && (is_unobserved(budget) || number("disruptionsAllowed") <= 0)
 }

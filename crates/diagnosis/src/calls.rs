@@ -5,14 +5,14 @@ use trireme_machinery::time;
 
 use crate::answer::{Answer, Component};
 use crate::facts::{Call, Facts, Outcome, Purpose};
-use crate::{refusal, store};
+use crate::{denial, store};
 
 /// The first relevant request that failed. A missing subject is handled later, because an outage takes precedence.
 pub(crate) fn answer(facts: &Facts) -> Option<Answer> {
-    facts.calls.iter().filter(|call| call.purpose != Purpose::Surroundings).find_map(|call| judge(facts, call))
+    facts.calls.iter().filter(|call| call.purpose != Purpose::Surroundings).find_map(|call| diagnose_call(facts, call))
 }
 
-fn judge(facts: &Facts, call: &Call) -> Option<Answer> {
+fn diagnose_call(facts: &Facts, call: &Call) -> Option<Answer> {
     let (answer, text) = match &call.outcome {
         Outcome::Refused(status) => (refused(facts, call, status)?, &status.message),
         Outcome::Unusable(why) => {
@@ -43,8 +43,8 @@ fn judge(facts: &Facts, call: &Call) -> Option<Answer> {
         }
         Outcome::Silence(why) => {
             // The API server may time out because its store does.
-            let silent = Answer::new(Component::Apiserver, "Timeout", "The API server did not respond in time.");
-            (store::answer(facts).unwrap_or(silent), why)
+            let timed_out = Answer::new(Component::Apiserver, "Timeout", "The API server did not respond in time.");
+            (store::answer(facts).unwrap_or(timed_out), why)
         }
         Outcome::Distrust(why) => {
             let sentence = "The API server's certificate is not signed by the kubeconfig's CA.";
@@ -71,31 +71,32 @@ fn judge(facts: &Facts, call: &Call) -> Option<Answer> {
 }
 
 fn refused(facts: &Facts, call: &Call, status: &Status) -> Option<Answer> {
-    let words = status.message.as_str();
+    let message = status.message.as_str();
     let what = facts.named();
-    let trying = call.purpose == Purpose::Try;
+    let is_dry_run = call.purpose == Purpose::Try;
     match status.code {
         401 => Some(unauthorized(facts)),
-        404 if !trying => None,
-        404 => Some(Answer::new(Component::Client, "NotFound", format!("{what} cannot be created: {words}."))),
-        409 => Some(Answer::new(Component::Client, "Conflict", format!("{what} was modified concurrently: {words}"))),
+        404 if !is_dry_run => None,
+        404 => Some(Answer::new(Component::Client, "NotFound", format!("{what} cannot be created: {message}."))),
+        409 => Some(Answer::new(Component::Client, "Conflict", format!("{what} was modified concurrently: {message}"))),
         // Webhooks and policies choose their own status code.
         400 | 422 => {
-            let admission = refusal::answer(&what, words).filter(|answer| answer.component == Component::Admission);
+            let admission = denial::answer(&what, message).filter(|answer| answer.component == Component::Admission);
             Some(admission.unwrap_or_else(|| invalid(&what, status)))
         }
-        403 => refusal::answer(&what, words),
+        403 => denial::answer(&what, message),
         429 if store::answer(facts).is_none() => {
-            let sentence = format!("The API server is overloaded and throttled the request: {words}");
+            let sentence = format!("The API server is overloaded and throttled the request: {message}");
             Some(Answer::new(Component::Apiserver, "TooManyRequests", sentence))
         }
         _ => {
             let failed = || {
                 let reason = Some(status.reason.as_str()).filter(|r| !r.is_empty()).unwrap_or("InternalError");
-                Answer::new(Component::Apiserver, reason, format!("The API server failed: {words}"))
+                Answer::new(Component::Apiserver, reason, format!("The API server failed: {message}"))
             };
-            let known =
-                store::from_words(words).or_else(|| store::answer(facts)).or_else(|| refusal::answer(&what, words));
+            let known = store::from_message(message)
+                .or_else(|| store::answer(facts))
+                .or_else(|| denial::answer(&what, message));
             Some(known.unwrap_or_else(failed))
         }
     }
@@ -122,9 +123,10 @@ fn invalid(what: &str, status: &Status) -> Answer {
     let sentence = match fields.as_slice() {
         [] => format!("{what} is not valid: {}", status.message),
         fields => {
-            let said: Vec<String> = causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect();
+            let problems: Vec<String> =
+                causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect();
             let word = if fields.len() == 1 { "field" } else { "fields" };
-            format!("{what} has {} invalid {word}: {}", fields.len(), said.join("; "))
+            format!("{what} has {} invalid {word}: {}", fields.len(), problems.join("; "))
         }
     };
     let reason = if status.reason == Reason::Invalid { "Invalid" } else { "BadRequest" };
@@ -136,7 +138,7 @@ pub(crate) fn hidden(facts: &Facts, resource: &str, known: &str) -> Option<Answe
     let about = format!("resource \"{resource}\"");
     facts.calls.iter().find_map(|call| {
         let Outcome::Refused(status) = &call.outcome else { return None };
-        let answer = refusal::answer(&facts.named(), &status.message).filter(|_| status.message.contains(&about))?;
+        let answer = denial::answer(&facts.named(), &status.message).filter(|_| status.message.contains(&about))?;
         let sentence = format!("{known} You lack permission to see the cause. {}", answer.sentence);
         Some(Answer { sentence, ..answer }.call(call, status.message.as_str()))
     })
@@ -156,7 +158,7 @@ pub(crate) fn absent(facts: &Facts) -> Option<Answer> {
     let answer = Answer::new(Component::Client, "NotFound", format!("{} does not exist.", facts.named()));
     let answer = match elsewhere.first() {
         Some(namespace) => {
-            answer.next(format!("there is one in namespace {namespace}: use{}", crate::words::flag(namespace)))
+            answer.next(format!("there is one in namespace {namespace}: use{}", crate::text::flag(namespace)))
         }
         None => answer
             .next("check the cluster and namespace, or test the manifest with `trireme why -f FILE`")

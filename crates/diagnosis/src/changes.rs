@@ -50,7 +50,7 @@ pub fn related_objects(facts: &Facts, answer: &Answer) -> Vec<Subject> {
         answer.evidence.iter().any(|evidence| evidence.reference.starts_with(&prefix))
     };
     let workloads = WORKLOADS.iter().flat_map(|kind| facts.all(kind)).filter(is_cited);
-    let workloads = workloads.map(|object| beside(object, object.kind(), object.name()));
+    let workloads = workloads.map(|object| in_same_namespace(object, object.kind(), object.name()));
     let pods = facts.all("Pod").filter(is_cited);
     let controllers = std::iter::once(subject).chain(pods).filter_map(controller);
     let mut related = vec![facts.about.clone()];
@@ -65,8 +65,8 @@ pub fn related_objects(facts: &Facts, answer: &Answer) -> Vec<Subject> {
 /// Adds the last change by a user before the fault began, if there is a recent one.
 #[must_use]
 pub fn cite_change(answer: Answer, changes: &[Change], now: Timestamp) -> Answer {
-    let began = answer.since.unwrap_or(now);
-    let preceded = |change: &&Change| (-ROUNDING..=LOOK_BACK).contains(&began.duration_since(change.time));
+    let started = answer.since.unwrap_or(now);
+    let preceded = |change: &&Change| (-ROUNDING..=LOOK_BACK).contains(&started.duration_since(change.time));
     let by_user = |change: &&Change| !CONTROL_PLANE.iter().any(|prefix| change.user.starts_with(prefix));
     let Some(change) = changes.iter().filter(preceded).filter(by_user).max_by_key(|change| change.revision) else {
         return answer;
@@ -89,12 +89,12 @@ fn controller(object: &Object) -> Option<Subject> {
     let owner = meta::controller(&object.0)?;
     let suffix = format!("-{}", object.label("pod-template-hash"));
     Some(match owner.name.strip_suffix(&suffix).filter(|_| owner.kind == "ReplicaSet") {
-        Some(deployment) => beside(object, "Deployment", deployment),
-        None => beside(object, owner.kind, owner.name),
+        Some(deployment) => in_same_namespace(object, "Deployment", deployment),
+        None => in_same_namespace(object, owner.kind, owner.name),
     })
 }
 
-fn beside(object: &Object, kind: &str, name: &str) -> Subject {
+fn in_same_namespace(object: &Object, kind: &str, name: &str) -> Subject {
     Subject { kind: kind.to_owned(), namespace: object.namespace().to_owned(), name: name.to_owned() }
 }
 
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_leads_to_its_deployment_and_a_healthy_one_nowhere() {
+    fn a_faulty_pod_relates_to_its_deployment() {
         let owner =
             json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web-5f", "uid": "r", "controller": true});
         let metadata = json!({"name": "p", "namespace": "shop", "labels": {"pod-template-hash": "5f"}, "ownerReferences": [owner]});

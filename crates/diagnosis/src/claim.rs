@@ -7,7 +7,7 @@ use crate::facts::Facts;
 use crate::object::Object;
 
 /// The event reasons of the binder and of provisioners for a pending claim.
-const TOLD: [&str; 5] =
+const PENDING_REASONS: [&str; 5] =
     ["ProvisioningFailed", "FailedBinding", "WaitForFirstConsumer", "WaitForPodScheduled", "ExternalProvisioning"];
 /// The annotation of the default StorageClass.
 const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
@@ -15,7 +15,7 @@ const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
 const SELECTED: &str = "volume.kubernetes.io/selected-node";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The provisioner of classes whose volumes are created by hand.
-const NOBODY: &str = "kubernetes.io/no-provisioner";
+const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 /// Why a claim is pending, unless it is waiting for its Pod to be scheduled.
 pub(crate) fn answer(facts: &Facts, claim: &Object) -> Option<Answer> {
@@ -52,15 +52,15 @@ pub(crate) fn stranded(facts: &Facts, volume: &Object) -> Option<Answer> {
 fn names(pod: &Object) -> impl Iterator<Item = String> {
     pod.list("/spec/volumes").iter().filter_map(move |volume| {
         let named = volume["persistentVolumeClaim"]["claimName"].as_str().map(str::to_owned);
-        let made = || Some(format!("{}-{}", pod.name(), volume["name"].as_str()?));
-        named.or_else(|| if volume["ephemeral"].is_object() { made() } else { None })
+        let ephemeral_name = || Some(format!("{}-{}", pod.name(), volume["name"].as_str()?));
+        named.or_else(|| if volume["ephemeral"].is_object() { ephemeral_name() } else { None })
     })
 }
 
 /// The Pods with a volume of the claim.
 pub(crate) fn users<'a>(facts: &'a Facts, claim: &'a Object) -> impl Iterator<Item = &'a Object> {
-    let here = move |pod: &&Object| pod.namespace() == claim.namespace();
-    facts.all("Pod").filter(here).filter(move |pod| names(pod).any(|name| name == claim.name()))
+    let in_namespace = move |pod: &&Object| pod.namespace() == claim.namespace();
+    facts.all("Pod").filter(in_namespace).filter(move |pod| names(pod).any(|name| name == claim.name()))
 }
 
 /// The claim that keeps the Pod from being scheduled.
@@ -68,7 +68,7 @@ pub(crate) fn of_pod(facts: &Facts, pod: &Object) -> Option<Answer> {
     names(pod).find_map(|name| {
         match facts.find("PersistentVolumeClaim", pod.namespace(), &name) {
             // No volume has been requested yet, so no provisioner is late.
-            Some(claim) if awaited(facts, claim).is_some() && !is_made_by_people(facts, claim) => None,
+            Some(claim) if awaited(facts, claim).is_some() && !is_statically_provisioned(facts, claim) => None,
             Some(claim) => answer(facts, claim),
             None if facts.lacks("PersistentVolumeClaim", |claim| claim.name() == name) => {
                 let sentence = format!("{pod} names the claim {name}, which does not exist.");
@@ -92,11 +92,12 @@ pub(crate) fn blocks_scheduling(facts: &Facts, pod: &Object) -> Option<Answer> {
 /// The node that the volume is to be created on is down, or the provisioner has reported a failure.
 fn provisioning(facts: &Facts, claim: &Object) -> Option<Answer> {
     let selected = facts.find("Node", "", claim.annotation(SELECTED));
-    if let Some(cause) = selected.and_then(|node| crate::node::silent(facts, node)) {
+    if let Some(cause) = selected.and_then(|node| crate::node::heartbeat_lost(facts, node)) {
         return Some(cause.field(claim, SELECTED, claim.annotation(SELECTED)));
     }
     let Class::Known(class) = class(facts, claim) else { return None };
-    let failure = facts.event(claim, &["ProvisioningFailed"]).filter(|_| class.text("/provisioner") != NOBODY)?;
+    let failure =
+        facts.event(claim, &["ProvisioningFailed"]).filter(|_| class.text("/provisioner") != NO_PROVISIONER)?;
     let sentence = format!("{} cannot provision {claim}: {}", class.text("/provisioner"), failure.note());
     let answer = Answer::new(Component::Volume, "ProvisioningFailed", sentence).event(failure);
     Some(
@@ -107,42 +108,43 @@ fn provisioning(facts: &Facts, claim: &Object) -> Option<Answer> {
 
 fn pending(facts: &Facts, claim: &Object) -> Answer {
     let class = class(facts, claim);
-    let asked = claim.text("/spec/resources/requests/storage");
+    let requested = claim.text("/spec/resources/requests/storage");
     let (reason, sentence, next) = match &class {
         Class::Unknown(name) => {
-            let words = format!("{claim} is waiting for a volume of the class {name}, which does not exist.");
-            ("StorageClassNotFound", words, "kubectl get storageclass: name one of these, or create it".to_owned())
+            let message = format!("{claim} is waiting for a volume of the class {name}, which does not exist.");
+            ("StorageClassNotFound", message, "kubectl get storageclass: name one of these, or create it".to_owned())
         }
         Class::None => {
-            let words = format!("{claim} names no class, and no volume without one fits it ({asked}).");
+            let message = format!("{claim} names no class, and no volume without one fits it ({requested}).");
             let next = "create a volume that fits, or use a storage class with a provisioner".to_owned();
-            ("FailedBinding", words, next)
+            ("FailedBinding", message, next)
         }
-        Class::Known(class) if is_late(class) && users(facts, claim).next().is_none() => {
-            let words = format!("{claim} gets its volume when a Pod that uses it has a node; none does yet.");
-            ("WaitForFirstConsumer", words, "create the Pod".to_owned())
+        Class::Known(class) if waits_for_consumer(class) && users(facts, claim).next().is_none() => {
+            let message = format!("{claim} gets its volume when a Pod that uses it has a node; none does yet.");
+            ("WaitForFirstConsumer", message, "create the Pod".to_owned())
         }
-        Class::Known(class) if class.text("/provisioner") == NOBODY => {
+        Class::Known(class) if class.text("/provisioner") == NO_PROVISIONER => {
             let class = class.name();
-            let words = format!(
+            let message = format!(
                 "{claim} is waiting for a volume of the class {class}, which is provisioned manually, and none matches."
             );
-            let next = format!("create a PersistentVolume of the class {class} with {asked}, where the Pod can run");
-            ("FailedBinding", words, next)
+            let next =
+                format!("create a PersistentVolume of the class {class} with {requested}, where the Pod can run");
+            ("FailedBinding", message, next)
         }
         Class::Known(class) => {
             let provisioner = class.text("/provisioner");
-            let place = match claim.annotation(SELECTED) {
+            let on_node = match claim.annotation(SELECTED) {
                 "" => String::new(),
                 node => format!(" on node {node}"),
             };
-            let words = format!("{claim} is waiting for {provisioner} to provision a volume{place}.");
-            ("ExternalProvisioning", words, format!("check that {provisioner} is running, and read its logs"))
+            let message = format!("{claim} is waiting for {provisioner} to provision a volume{on_node}.");
+            ("ExternalProvisioning", message, format!("check that {provisioner} is running, and read its logs"))
         }
-        Class::Unseen => ("Pending", format!("{claim} is waiting for a volume."), String::new()),
+        Class::Unreadable => ("Pending", format!("{claim} is waiting for a volume."), String::new()),
     };
     let answer = Answer::new(Component::Volume, reason, format!("{sentence}{}", candidates(facts, claim)));
-    let answer = match facts.event(claim, &TOLD) {
+    let answer = match facts.event(claim, &PENDING_REASONS) {
         Some(event) => answer.event(event),
         None => answer.since(claim.created()).field(claim, "status.phase", "Pending"),
     };
@@ -155,7 +157,7 @@ enum Class<'a> {
     /// The claim has an empty class, or has none and there is no default.
     None,
     /// Classes could not be read.
-    Unseen,
+    Unreadable,
 }
 
 fn class<'a>(facts: &'a Facts, claim: &Object) -> Class<'a> {
@@ -167,7 +169,7 @@ fn class<'a>(facts: &'a Facts, claim: &Object) -> Class<'a> {
     };
     match (found, named) {
         (Some(class), _) => Class::Known(class),
-        _ if !facts.knows("StorageClass") => Class::Unseen,
+        _ if !facts.knows("StorageClass") => Class::Unreadable,
         // A volume may be of a class that exists by name only.
         (None, Some(name)) if facts.all("PersistentVolume").any(|v| v.text("/spec/storageClassName") == name) => {
             Class::None
@@ -178,18 +180,18 @@ fn class<'a>(facts: &'a Facts, claim: &Object) -> Class<'a> {
 }
 
 /// Whether the class has the binding mode `WaitForFirstConsumer`.
-fn is_late(class: &Object) -> bool {
+fn waits_for_consumer(class: &Object) -> bool {
     class.text("/volumeBindingMode") == "WaitForFirstConsumer"
 }
 
-fn is_made_by_people(facts: &Facts, claim: &Object) -> bool {
-    matches!(class(facts, claim), Class::Known(class) if class.text("/provisioner") == NOBODY)
+fn is_statically_provisioned(facts: &Facts, claim: &Object) -> bool {
+    matches!(class(facts, claim), Class::Known(class) if class.text("/provisioner") == NO_PROVISIONER)
 }
 
 /// The unscheduled Pod that the claim is waiting for.
 pub(crate) fn awaited<'a>(facts: &'a Facts, claim: &'a Object) -> Option<&'a Object> {
     let is_open = !matches!(claim.text("/status/phase"), "Bound" | "Lost") && claim.annotation(SELECTED).is_empty();
-    let waits = is_open && matches!(class(facts, claim), Class::Known(class) if is_late(class));
+    let waits = is_open && matches!(class(facts, claim), Class::Known(class) if waits_for_consumer(class));
     users(facts, claim).find(|pod| waits && pod.text("/spec/nodeName").is_empty())
 }
 
@@ -199,8 +201,8 @@ fn candidates(facts: &Facts, claim: &Object) -> String {
     let free: Vec<&Object> = facts.all("PersistentVolume").filter(|v| v.text("/status/phase") == "Available").collect();
     let largest = free.iter().filter_map(|volume| size(volume.text("/spec/capacity/storage"))).max();
     match (largest, size(claim.text("/spec/resources/requests/storage"))) {
-        (Some(largest), Some(asked)) if asked > largest => {
-            format!(" It requests {asked}; the largest available volume has {largest}.")
+        (Some(largest), Some(requested)) if requested > largest => {
+            format!(" It requests {requested}; the largest available volume has {largest}.")
         }
         _ => String::new(),
     }

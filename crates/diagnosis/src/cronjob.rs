@@ -7,9 +7,9 @@ use trireme_machinery::time;
 
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
-use crate::leaders::{Leader, Standing};
+use crate::leaders::{Leader, LeaderState};
 use crate::object::Object;
-use crate::words::{flag, quoted};
+use crate::text::{flag, quoted};
 use crate::{leaders, workload};
 
 /// How late a controller may be.
@@ -32,7 +32,7 @@ pub(crate) fn answer(facts: &Facts, cron: &Object) -> Option<Answer> {
     if facts.now.duration_since(waiting_since) <= SLACK {
         return None;
     }
-    let controllers_run = !matches!(Leader::Controllers.standing(facts), Standing::Silent(_));
+    let controllers_run = !matches!(Leader::Controllers.state(facts), LeaderState::Expired(_));
     let by_its_spec =
         forbidden(facts, cron, due).or_else(|| past_deadline(facts, cron, due)).filter(|_| controllers_run);
     let answer = by_its_spec.unwrap_or_else(|| {

@@ -5,16 +5,16 @@ use trireme_machinery::time;
 
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
-use crate::leaders::{Leader, Standing};
+use crate::leaders::{Leader, LeaderState};
 use crate::object::Object;
-use crate::words::quoted;
+use crate::text::quoted;
 use crate::{claim, namespace, node};
 
 /// Seconds by which a Pod's termination may exceed its grace period.
-const LATE: i64 = 10;
+const TERMINATION_SLACK: i64 = 10;
 
 /// The built-in finalizers, and the components that remove them.
-const OWN: [(&str, Component, &str); 9] = [
+const BUILT_IN_FINALIZERS: [(&str, Component, &str); 9] = [
     ("foregroundDeletion", Component::Controllers, "the garbage collector, once all that it owns is gone"),
     ("orphan", Component::Controllers, "the garbage collector"),
     ("kubernetes", Component::Controllers, "the namespace controller"),
@@ -36,7 +36,7 @@ pub(crate) fn answer(facts: &Facts, object: &Object) -> Option<Answer> {
     if !finalizers.is_empty() {
         return Some(held(facts, object, &finalizers).since(Some(deleted)));
     }
-    if object.kind() == "Pod" { Some(ending(facts, object)) } else { None }
+    if object.kind() == "Pod" { Some(terminating(facts, object)) } else { None }
 }
 
 /// Finalizers block it. Being in use is reported first, since removing a finalizer would then delete it under its user.
@@ -50,26 +50,29 @@ fn held(facts: &Facts, object: &Object, finalizers: &[&str]) -> Answer {
 }
 
 fn known(finalizer: &str) -> Option<(Component, &'static str)> {
-    OWN.iter().find(|(name, _, _)| *name == finalizer).map(|(_, component, whose)| (*component, *whose))
+    BUILT_IN_FINALIZERS
+        .iter()
+        .find(|(name, _, _)| *name == finalizer)
+        .map(|(_, component, remover)| (*component, *remover))
 }
 
 /// The finalizer's owner has to remove it.
 fn awaited(facts: &Facts, object: &Object, finalizer: &str) -> Answer {
     let known = known(finalizer);
     let setter = setter(object, finalizer);
-    let (component, whose) = match (known, setter) {
-        (Some((component, whose)), _) => (component, whose.to_owned()),
-        (None, Some(manager)) if is_person(manager) => (Component::Client, format!("its owner ({manager})")),
+    let (component, remover) = match (known, setter) {
+        (Some((component, remover)), _) => (component, remover.to_owned()),
+        (None, Some(manager)) if is_interactive(manager) => (Component::Client, format!("its owner ({manager})")),
         (None, Some(manager)) => (Component::Controllers, manager.to_owned()),
         (None, None) => (owner(finalizer), "the controller that the finalizer is named after".to_owned()),
     };
-    let silence = if component == Component::Controllers && known.is_some() {
-        Leader::Controllers.silence(facts)
+    let outage_note = if component == Component::Controllers && known.is_some() {
+        Leader::Controllers.outage_note(facts)
     } else {
         String::new()
     };
     let sentence =
-        format!("{object} is being deleted, and stays until {whose} removes the finalizer {finalizer}{silence}.");
+        format!("{object} is being deleted, and stays until {remover} removes the finalizer {finalizer}{outage_note}.");
     let answer = Answer::new(component, "Finalizer", sentence).field(object, "metadata.finalizers", finalizer);
     if known.is_some() {
         return answer;
@@ -83,7 +86,7 @@ fn removal(object: &Object, finalizer: &str) -> String {
     let index = object.list("/metadata/finalizers").iter().position(|one| one == finalizer).unwrap_or_default();
     let path = format!("/metadata/finalizers/{index}");
     let patch = json!([{"op": "test", "path": path, "value": finalizer}, {"op": "remove", "path": path}]);
-    let (resource, n) = (object.kind().to_lowercase(), crate::words::flag(object.namespace()));
+    let (resource, n) = (object.kind().to_lowercase(), crate::text::flag(object.namespace()));
     format!("kubectl patch {resource} {}{n} --type=json -p {}", quoted(object.name()), quoted(&patch.to_string()))
 }
 
@@ -91,7 +94,7 @@ fn removal(object: &Object, finalizer: &str) -> String {
 fn in_use(facts: &Facts, object: &Object, finalizer: &str) -> Option<Answer> {
     let user = match finalizer {
         "kubernetes.io/pvc-protection" => {
-            let pod = claim::users(facts, object).find(|pod| keeps(pod, object))?;
+            let pod = claim::users(facts, object).find(|pod| protects(pod, object))?;
             // The user is being deleted too, and may be blocked itself.
             if let Some(cause) = answer(facts, pod) {
                 return Some(cause);
@@ -111,10 +114,10 @@ fn in_use(facts: &Facts, object: &Object, finalizer: &str) -> Option<Answer> {
 
 /// Whether the Pod protects its claim: from scheduling until deletion, even after it has terminated. An ephemeral
 /// volume's claim is protected only until the node has shut the Pod down.
-fn keeps(pod: &Object, claim: &Object) -> bool {
+fn protects(pod: &Object, claim: &Object) -> bool {
     let is_shut_down = pod.deleted().is_some() && pod.number("/metadata/deletionGracePeriodSeconds") == Some(0);
-    let is_let_go = claim.is_of(pod) && is_shut_down;
-    !pod.text("/spec/nodeName").is_empty() && !is_let_go
+    let is_released = claim.is_of(pod) && is_shut_down;
+    !pod.text("/spec/nodeName").is_empty() && !is_released
 }
 
 /// A dependent that the garbage collector is waiting for, if that is blocked itself.
@@ -132,7 +135,7 @@ fn setter<'a>(object: &'a Object, finalizer: &str) -> Option<&'a str> {
 }
 
 /// Whether the field manager is an interactive client.
-fn is_person(manager: &str) -> bool {
+fn is_interactive(manager: &str) -> bool {
     ["kubectl", "helm", "k9s", "Mozilla", "curl", "python", "OpenAPI-Generator"]
         .iter()
         .any(|name| manager.starts_with(name))
@@ -146,40 +149,40 @@ pub(crate) fn owner(name: &str) -> Component {
 }
 
 /// A terminating Pod: within its grace period, or overdue because its node has not confirmed the termination.
-fn ending(facts: &Facts, pod: &Object) -> Answer {
+fn terminating(facts: &Facts, pod: &Object) -> Answer {
     let due = pod.deleted();
     let node = facts.find("Node", "", pod.text("/spec/nodeName"));
-    let silent = node.and_then(|node| node::silent(facts, node));
-    if let Some(silent) = silent {
+    let node_fault = node.and_then(|node| node::heartbeat_lost(facts, node));
+    if let Some(node_fault) = node_fault {
         let sentence = format!(
             "{pod} is being deleted, and stays until its node confirms that it has terminated. {}",
-            silent.sentence
+            node_fault.sentence
         );
-        let answer = Answer { sentence, ..silent };
+        let answer = Answer { sentence, ..node_fault };
         return answer.next(format!(
             "if that machine is gone for good: kubectl delete node {}",
             quoted(pod.text("/spec/nodeName"))
         ));
     }
-    let late = due.is_some_and(|at| facts.age(at) > LATE);
-    let word = due.map(time::format).unwrap_or_default();
+    let late = due.is_some_and(|at| facts.age(at) > TERMINATION_SLACK);
+    let deadline = due.map(time::format).unwrap_or_default();
     if pod.text("/spec/nodeName").is_empty() || !late {
         let hook = crate::pod::pre_stop_note(pod);
-        let sentence = format!("{pod} is terminating; its grace period ends at {word}.{hook}");
+        let sentence = format!("{pod} is terminating; its grace period ends at {deadline}.{hook}");
         let answer = Answer::new(Component::Workload, "Terminating", sentence).since(due);
         let answer = pod.condition("DisruptionTarget").iter().fold(answer, |answer, why| answer.condition(pod, why));
-        return answer.field(pod, "metadata.deletionTimestamp", word);
+        return answer.field(pod, "metadata.deletionTimestamp", deadline);
     }
-    let sentence = format!("{pod} should have terminated at {word}; its kubelet cannot stop its containers.");
+    let sentence = format!("{pod} should have terminated at {deadline}; its kubelet cannot stop its containers.");
     let answer = Answer::new(Component::Kubelet, "Terminating", sentence).since(due);
     let answer = match facts.event(pod, &["FailedKillPod", "FailedPreStopHook"]) {
         Some(event) => answer.event(event),
-        None => answer.field(pod, "metadata.deletionTimestamp", word),
+        None => answer.field(pod, "metadata.deletionTimestamp", deadline),
     };
     answer.next(format!("check the kubelet log on {}", pod.text("/spec/nodeName")))
 }
 
 /// Whether the controllers are unavailable, which blocks every deletion that needs them.
-pub(crate) fn controllers_away(facts: &Facts) -> bool {
-    matches!(Leader::Controllers.standing(facts), Standing::Silent(_))
+pub(crate) fn controllers_unavailable(facts: &Facts) -> bool {
+    matches!(Leader::Controllers.state(facts), LeaderState::Expired(_))
 }

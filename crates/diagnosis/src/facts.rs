@@ -83,7 +83,7 @@ pub struct Facts {
     pub other_pods: Vec<Object>,
     objects: BTreeMap<String, Vec<Object>>,
     /// The kinds that were listed completely.
-    whole: BTreeSet<String>,
+    fully_listed: BTreeSet<String>,
 }
 
 impl fmt::Display for Outcome {
@@ -118,7 +118,7 @@ impl Facts {
             expired: None,
             other_pods: Vec::new(),
             objects: BTreeMap::new(),
-            whole: BTreeSet::new(),
+            fully_listed: BTreeSet::new(),
         }
     }
 
@@ -126,7 +126,7 @@ impl Facts {
     /// exist.
     pub fn add(&mut self, kind: &str, objects: impl IntoIterator<Item = Object>) {
         self.add_some(kind, objects);
-        self.whole.insert(kind.to_owned());
+        self.fully_listed.insert(kind.to_owned());
     }
 
     /// Some objects of a kind; there may be others.
@@ -171,7 +171,7 @@ impl Facts {
 
     /// Whether all objects of the kind could be read.
     pub(crate) fn knows(&self, kind: &str) -> bool {
-        self.whole.contains(kind)
+        self.fully_listed.contains(kind)
     }
 
     /// The events of one of these reasons about the object, in no order.

@@ -3,7 +3,7 @@
 use crate::answer::{Answer, Component};
 use crate::object::{Condition, Object};
 
-/// Conditions that are True when all is well.
+/// Conditions that are True when the object is healthy.
 const POSITIVE: [&str; 7] = ["Ready", "Available", "Established", "Synced", "Accepted", "Programmed", "ResolvedRefs"];
 /// Conditions that are True when something is wrong.
 const NEGATIVE: [&str; 3] = ["Stalled", "Degraded", "Failed"];
@@ -24,7 +24,7 @@ pub(crate) fn answer(object: &Object) -> Option<Answer> {
     Some(Answer::new(Component::Controllers, reason, sentence).condition(object, &bad))
 }
 
-/// The condition by which the object reports that it is well.
+/// The condition by which the object reports that it is healthy.
 pub(crate) fn good_condition(object: &Object) -> Option<Condition<'_>> {
     POSITIVE.into_iter().filter_map(|kind| object.condition(kind)).find(|condition| condition.status == "True")
 }

@@ -6,7 +6,7 @@ use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
 use crate::service;
-use crate::words::flag;
+use crate::text::flag;
 
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 /// The predecessor of `spec.ingressClassName`. It needs no IngressClass.

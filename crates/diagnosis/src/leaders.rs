@@ -22,11 +22,11 @@ pub(crate) enum Leader {
 
 /// Whether the component has a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum LeaderState {
     /// A leader renews its Lease.
     Alive,
     /// No leader has renewed it since then.
-    Silent(Option<Timestamp>),
+    Expired(Option<Timestamp>),
     /// There is no Lease, or the caller may not see it.
     Unknown,
 }
@@ -41,25 +41,25 @@ impl Leader {
     }
 
     /// Whether the component has a leader.
-    pub(crate) fn standing(self, facts: &Facts) -> Standing {
+    pub(crate) fn state(self, facts: &Facts) -> LeaderState {
         // One Trireme-specific Lease holds only the number of shards.
         let is = |lease: &&Object| {
             self.names().iter().any(|name| lease.name().starts_with(name)) && lease.label(ROLE) != "shards"
         };
         let records = leases(facts).filter(is);
-        let all: Vec<Standing> = records.map(|record| held(facts, record)).collect();
-        if all.contains(&Standing::Alive) {
-            return Standing::Alive;
+        let all: Vec<LeaderState> = records.map(|record| held(facts, record)).collect();
+        if all.contains(&LeaderState::Alive) {
+            return LeaderState::Alive;
         }
-        let last = |one: &Standing| if let Standing::Silent(at) = one { Some(*at) } else { None };
-        all.iter().filter_map(last).max().map_or(Standing::Unknown, Standing::Silent)
+        let last = |one: &LeaderState| if let LeaderState::Expired(at) = one { Some(*at) } else { None };
+        all.iter().filter_map(last).max().map_or(LeaderState::Unknown, LeaderState::Expired)
     }
 
     /// The end of a sentence that gives the time since which there is no leader.
-    pub(crate) fn silence(self, facts: &Facts) -> String {
-        match self.standing(facts) {
-            Standing::Silent(at) => format!("; its leader has not renewed its lease{}", crate::words::since(at)),
-            Standing::Alive | Standing::Unknown => String::new(),
+    pub(crate) fn outage_note(self, facts: &Facts) -> String {
+        match self.state(facts) {
+            LeaderState::Expired(at) => format!("; its leader has not renewed its lease{}", crate::text::since(at)),
+            LeaderState::Alive | LeaderState::Unknown => String::new(),
         }
     }
 }
@@ -76,19 +76,19 @@ fn leases(facts: &Facts) -> impl Iterator<Item = &Object> {
 }
 
 /// Whether the holder of a leader Lease is alive. Trireme's workers renew a Lease of their own instead.
-fn held(facts: &Facts, record: &Object) -> Standing {
+fn held(facts: &Facts, record: &Object) -> LeaderState {
     let holder = record.text("/spec/holderIdentity");
     if holder.is_empty() {
-        return Standing::Silent(record.time("/spec/renewTime"));
+        return LeaderState::Expired(record.time("/spec/renewTime"));
     }
     let is_worker = |lease: &&Object| lease.label(ROLE) == "worker" && lease.text("/spec/holderIdentity") == holder;
     let worker = leases(facts).find(is_worker);
     if is_fresh(facts, worker.unwrap_or(record)) {
-        return Standing::Alive;
+        return LeaderState::Alive;
     }
     // A worker that shut down cleanly has deleted its Lease, but the leader record still has its start time.
     let last = worker.or(Some(record).filter(|record| record.label(ROLE).is_empty()));
-    Standing::Silent(last.and_then(|lease| lease.time("/spec/renewTime")))
+    LeaderState::Expired(last.and_then(|lease| lease.time("/spec/renewTime")))
 }
 
 /// Whether the Lease was renewed within its duration.
@@ -102,29 +102,29 @@ pub(crate) fn followers<'a>(facts: &'a Facts, role: &'a str) -> impl Iterator<It
     leases(facts).filter(move |lease| lease.label(ROLE) == role)
 }
 
-/// What is wrong with one of them.
+/// How a follower lags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lag {
     /// It has not renewed its Lease since then.
-    Silent(Option<Timestamp>),
+    Expired(Option<Timestamp>),
     /// It has not yet applied a change made at that time.
     Behind(Timestamp),
 }
 
 /// A change this shortly before a renewal may still be in progress.
-const UNDER_WAY: i64 = 5;
+const IN_PROGRESS_SLACK: i64 = 5;
 /// A healthy follower reports a change within this time.
-const TOLD: i64 = 20;
+const REPORT_TIMEOUT: i64 = 20;
 
 /// Whether a follower has applied the current revisions of these objects.
 pub(crate) fn lag(facts: &Facts, lease: &Object, objects: &[&Object]) -> Option<Lag> {
     let renewed = lease.time("/spec/renewTime");
     if !is_fresh(facts, lease) {
-        return Some(Lag::Silent(renewed));
+        return Some(Lag::Expired(renewed));
     }
     let synced: i64 = lease.annotation("trireme.dev/synced-revision").parse().ok()?;
     let missing = objects.iter().filter(|object| object.revision().is_some_and(|revision| revision > synced));
     let changed = missing.filter_map(|object| object.written()).min()?;
-    let is_late = renewed?.duration_since(changed).as_secs() > UNDER_WAY || facts.age(changed) > TOLD;
+    let is_late = renewed?.duration_since(changed).as_secs() > IN_PROGRESS_SLACK || facts.age(changed) > REPORT_TIMEOUT;
     is_late.then_some(Lag::Behind(changed))
 }

@@ -5,7 +5,7 @@
 //!
 //! The rules follow an object's path through the cluster, and report the first fault:
 //!
-//! - `calls`, `refusal`: the API server rejected the caller's request.
+//! - `calls`, `denial`: the API server rejected the caller's request.
 //! - `store`: without a quorum nothing can change.
 //! - `deletion`: a finalizer or a node blocks a deletion.
 //! - `workload` and `service` descend to their Pods, and `pod` checks the scheduler, its `node` and its containers.
@@ -29,6 +29,7 @@ mod changes;
 mod claim;
 mod cronjob;
 mod deletion;
+mod denial;
 mod facts;
 mod generic;
 mod ingress;
@@ -38,11 +39,10 @@ mod node;
 mod object;
 mod pod;
 mod recorder;
-mod refusal;
 mod service;
 mod store;
+mod text;
 mod volume;
-mod words;
 mod workload;
 
 pub use answer::{Answer, Component, Evidence, Source};
@@ -77,7 +77,7 @@ fn of(facts: &Facts, object: &Object) -> Answer {
         "Ingress" => ingress::answer(facts, object),
         "PersistentVolume" => volume::answer(facts, object),
         "PodDisruptionBudget" => budget::answer(facts, object),
-        kind if workload::is_one(kind) => workload::answer(facts, object),
+        kind if workload::is_workload(kind) => workload::answer(facts, object),
         _ => generic::answer(object),
     };
     found.unwrap_or_else(|| all_clear::answer(facts, object))

@@ -4,7 +4,7 @@ use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::leaders::Leader;
 use crate::object::Object;
-use crate::{deletion, words};
+use crate::{deletion, text};
 
 /// The namespace controller's conditions about remaining content, causes before consequences.
 const CONDITIONS: [&str; 5] = [
@@ -17,13 +17,13 @@ const CONDITIONS: [&str; 5] = [
 
 pub(crate) fn answer(facts: &Facts, namespace: &Object) -> Answer {
     let deleted = namespace.deleted();
-    let mut said = CONDITIONS.iter().filter_map(|kind| namespace.condition(kind)).filter(|c| c.status == "True");
-    if deletion::controllers_away(facts) || namespace.list("/status/conditions").is_empty() {
-        let silence = Leader::Controllers.silence(facts);
-        let sentence = format!("{namespace} is being deleted, and the controllers have not emptied it{silence}.");
+    let mut active = CONDITIONS.iter().filter_map(|kind| namespace.condition(kind)).filter(|c| c.status == "True");
+    if deletion::controllers_unavailable(facts) || namespace.list("/status/conditions").is_empty() {
+        let outage_note = Leader::Controllers.outage_note(facts);
+        let sentence = format!("{namespace} is being deleted, and the controllers have not emptied it{outage_note}.");
         return Answer::new(Component::Controllers, "NamespaceTerminating", sentence).since(deleted);
     }
-    let Some(condition) = said.next() else {
+    let Some(condition) = active.next() else {
         let sentence = format!("{namespace} is terminating: its objects are being deleted.");
         return Answer::new(Component::Controllers, "NamespaceTerminating", sentence).since(deleted);
     };
@@ -31,7 +31,7 @@ pub(crate) fn answer(facts: &Facts, namespace: &Object) -> Answer {
         "NamespaceDeletionDiscoveryFailure" | "NamespaceDeletionGroupVersionParsingFailure" => Component::Apiserver,
         // `… has finalizers remaining: example.com/hold in 1 resource instances`
         "NamespaceFinalizersRemaining" => {
-            deletion::owner(words::between(condition.message, "remaining: ", " in ").unwrap_or_default())
+            deletion::owner(text::between(condition.message, "remaining: ", " in ").unwrap_or_default())
         }
         _ => Component::Controllers,
     };
@@ -41,6 +41,6 @@ pub(crate) fn answer(facts: &Facts, namespace: &Object) -> Answer {
     let answer = rest.fold(answer, |answer, condition| answer.condition(namespace, &condition));
     answer.next(format!(
         "inspect the remaining objects: kubectl get KIND{} -o yaml, and its metadata.finalizers",
-        words::flag(namespace.name())
+        text::flag(namespace.name())
     ))
 }

@@ -15,7 +15,7 @@ const LEASES: &str = "kube-node-lease";
 /// The taint of a node without a heartbeat. Pods that do not tolerate it are evicted.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The default toleration time that admission gives a Pod.
-const TOLERATED: SignedDuration = SignedDuration::from_secs(300);
+const DEFAULT_TOLERATION: SignedDuration = SignedDuration::from_secs(300);
 /// Kubelet messages about a failing runtime. The message about an unready network mentions the runtime too.
 const RUNTIME: [&str; 5] = [
     "runtime is down",
@@ -32,28 +32,28 @@ const NETWORK: [&str; 3] = ["network not ready", "NetworkReady=false", "cni"];
 
 /// Diagnoses a node that is the subject.
 pub(crate) fn answer(facts: &Facts, node: &Object) -> Option<Answer> {
-    trouble(facts, node).map(|answer| with_eviction(node, answer)).or_else(|| agents(facts, node))
+    fault(facts, node).map(|answer| with_eviction(node, answer)).or_else(|| agents(facts, node))
 }
 
 /// What keeps the node's Pods from running or from being reported.
-pub(crate) fn trouble(facts: &Facts, node: &Object) -> Option<Answer> {
-    silent(facts, node).or_else(|| not_ready(node)).or_else(|| pressure(node))
+pub(crate) fn fault(facts: &Facts, node: &Object) -> Option<Answer> {
+    heartbeat_lost(facts, node).or_else(|| not_ready(node)).or_else(|| pressure(node))
 }
 
 /// The node has no heartbeat.
-pub(crate) fn silent(facts: &Facts, node: &Object) -> Option<Answer> {
+pub(crate) fn heartbeat_lost(facts: &Facts, node: &Object) -> Option<Answer> {
     let ready = node.condition("Ready");
     let lease = facts.find("Lease", LEASES, node.name());
     let renewed = lease.and_then(|lease| lease.time("/spec/renewTime"));
     // Kubelets renew four times per duration, so by then two renewals and their retries have failed.
     let duration = lease.and_then(|lease| lease.number("/spec/leaseDurationSeconds")).unwrap_or(40);
     let is_late = renewed.is_some_and(|at| facts.age(at) > duration * 5 / 8);
-    let is_given_up = ready.is_some_and(|ready| ready.status == "Unknown");
-    if !is_late && !is_given_up {
+    let is_unknown = ready.is_some_and(|ready| ready.status == "Unknown");
+    if !is_late && !is_unknown {
         return None;
     }
     let since = renewed.or_else(|| ready.and_then(|ready| ready.since));
-    let sentence = format!("The kubelet of {node} has not renewed its lease{}.", crate::words::since(since));
+    let sentence = format!("The kubelet of {node} has not renewed its lease{}.", crate::text::since(since));
     let mut answer = Answer::new(Component::Node, "NodeStatusUnknown", sentence).since(since);
     if let (Some(lease), Some(at)) = (lease, renewed) {
         answer = answer.field(lease, "spec.renewTime", time::format(at));
@@ -80,7 +80,7 @@ fn tainted(node: &Object, key: &str) -> Option<Timestamp> {
 
 /// The Pods of an unreachable node are evicted, most of them after the default toleration time.
 fn with_eviction(node: &Object, answer: Answer) -> Answer {
-    match tainted(node, UNREACHABLE).and_then(|at| at.checked_add(TOLERATED).ok()) {
+    match tainted(node, UNREACHABLE).and_then(|at| at.checked_add(DEFAULT_TOLERATION).ok()) {
         Some(due) => {
             let sentence =
                 format!("{} Pods with the usual toleration are evicted at {}.", answer.sentence, time::format(due));
@@ -129,10 +129,10 @@ fn blame<'a>(ready: &Condition<'a>) -> (Component, &'a str, &'static str) {
     // Its other complaints still count.
     let rest =
         STARTING.iter().filter(|_| is_starting).fold(ready.message.to_owned(), |rest, one| rest.replace(one, ""));
-    let says = |words: &[&str]| words.iter().any(|word| rest.contains(word));
-    if says(&RUNTIME) {
+    let mentions = |words: &[&str]| words.iter().any(|word| rest.contains(word));
+    if mentions(&RUNTIME) {
         (Component::Runtime, "ContainerRuntimeNotReady", "its container runtime does not work")
-    } else if says(&NETWORK) {
+    } else if mentions(&NETWORK) {
         (Component::Network, "NetworkPluginNotReady", "its pod network is not ready")
     } else if is_starting {
         (Component::Kubelet, ready.reason, "its kubelet has only just started, or keeps restarting")
@@ -159,7 +159,7 @@ fn pressure(node: &Object) -> Option<Answer> {
 fn agents(facts: &Facts, node: &Object) -> Option<Answer> {
     let lease =
         leaders::followers(facts, "proxy").find(|lease| lease.name().ends_with(&format!("-{}", node.name())))?;
-    let Some(Lag::Silent(since)) = leaders::lag(facts, lease, &[]) else { return None };
+    let Some(Lag::Expired(since)) = leaders::lag(facts, lease, &[]) else { return None };
     let sentence =
         format!("The service proxy of {node} has not renewed its lease: Services keep the endpoints they had there.");
     let answer = Answer::new(Component::Proxy, "ProxySilent", sentence).since(since);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use trireme_machinery::{meta, time};
 
-use crate::words::between;
+use crate::text::between;
 
 /// An object of any kind.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -145,7 +145,7 @@ impl Object {
     }
 
     /// When it was first recorded.
-    pub(crate) fn event_began(&self) -> Option<Timestamp> {
+    pub(crate) fn event_first(&self) -> Option<Timestamp> {
         ["/deprecatedFirstTimestamp", "/firstTimestamp", "/eventTime"].iter().find_map(|path| self.time(path))
     }
 

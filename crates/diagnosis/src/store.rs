@@ -7,7 +7,7 @@ use crate::facts::Facts;
 const CHECKS: [&str; 2] = ["etcd", "etcd-readiness"];
 
 /// Store errors as an API server passes them on.
-const WORDS: [&str; 7] = [
+const STORE_ERRORS: [&str; 7] = [
     "etcdserver:",
     "no leader",
     "leader changed",
@@ -30,12 +30,12 @@ pub(crate) fn answer(facts: &Facts) -> Option<Answer> {
 }
 
 /// An error that came from the store.
-pub(crate) fn from_words(words: &str) -> Option<Answer> {
-    if words.contains("database space exceeded") {
+pub(crate) fn from_message(message: &str) -> Option<Answer> {
+    if message.contains("database space exceeded") {
         let sentence = "The store is full: it rejects writes until space is freed and it is compacted.";
         return Some(Answer::new(Component::Store, "NoSpace", sentence));
     }
-    WORDS.iter().any(|word| words.contains(word)).then(unavailable)
+    STORE_ERRORS.iter().any(|word| message.contains(word)).then(unavailable)
 }
 
 fn unavailable() -> Answer {

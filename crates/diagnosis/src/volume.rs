@@ -3,7 +3,7 @@
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::words::quoted;
+use crate::text::quoted;
 use crate::workload;
 
 pub(crate) fn answer(facts: &Facts, volume: &Object) -> Option<Answer> {

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
-use crate::leaders::{Leader, Standing};
+use crate::leaders::{Leader, LeaderState};
 use crate::object::Object;
-use crate::words::{count as counted, quoted};
-use crate::{calls, cronjob, deletion, pod, refusal};
+use crate::text::{count as counted, quoted};
+use crate::{calls, cronjob, deletion, denial, pod};
 
 /// Kinds whose controllers create Pods or other workloads.
 const KINDS: [&str; 7] =
     ["Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController", "Job", "CronJob"];
 
 /// Whether the kind is one of these.
-pub(crate) fn is_one(kind: &str) -> bool {
+pub(crate) fn is_workload(kind: &str) -> bool {
     KINDS.contains(&kind)
 }
 
@@ -23,11 +23,11 @@ pub(crate) fn answer(facts: &Facts, workload: &Object) -> Option<Answer> {
     if workload.condition("Complete").is_some_and(|condition| condition.status == "True") {
         return None;
     }
-    let found = refused(facts, workload)
+    let found = creation_rejected(facts, workload)
         .or_else(|| managed_elsewhere(workload))
-        .or_else(|| unseen(facts, workload))
-        .or_else(|| over(facts, workload))
-        .or_else(|| below(facts, workload))
+        .or_else(|| unobserved(facts, workload))
+        .or_else(|| failed_job(facts, workload))
+        .or_else(|| blocked_dependent(facts, workload))
         .or_else(|| halted(workload))
         .or_else(|| awaits_termination(facts, workload))
         .or_else(|| awaits_deletion(workload))
@@ -73,10 +73,10 @@ fn wanted(workload: &Object) -> i64 {
 }
 
 /// Its controller's request to create an object was rejected.
-fn refused(facts: &Facts, workload: &Object) -> Option<Answer> {
+fn creation_rejected(facts: &Facts, workload: &Object) -> Option<Answer> {
     let what = format!("a Pod of {workload}");
     if let Some(failure) = workload.condition("ReplicaFailure").filter(|condition| condition.status == "True") {
-        let answer = refusal::answer(&what, failure.message)?;
+        let answer = denial::answer(&what, failure.message)?;
         return Some(answer.condition(workload, &failure));
     }
     // Without such a condition, the event counts while Pods are missing.
@@ -86,7 +86,7 @@ fn refused(facts: &Facts, workload: &Object) -> Option<Answer> {
         return None;
     }
     let event = facts.event(workload, &["FailedCreate"])?;
-    refusal::answer(&what, event.note()).map(|answer| answer.event(event))
+    denial::answer(&what, event.note()).map(|answer| answer.event(event))
 }
 
 /// A Job that the Job controller leaves to another, which has not started it.
@@ -100,7 +100,7 @@ fn managed_elsewhere(job: &Object) -> Option<Answer> {
 }
 
 /// Its controller has not observed its current generation.
-fn unseen(facts: &Facts, workload: &Object) -> Option<Answer> {
+fn unobserved(facts: &Facts, workload: &Object) -> Option<Answer> {
     let generation = workload.number("/metadata/generation").unwrap_or_default();
     let (is_behind, path) = match workload.kind() {
         "CronJob" => return cronjob::answer(facts, workload),
@@ -118,10 +118,10 @@ fn unseen(facts: &Facts, workload: &Object) -> Option<Answer> {
 /// It waits for its controller.
 pub(crate) fn controllers(facts: &Facts, workload: &Object, what: &str) -> Answer {
     let kind = workload.kind();
-    let standing = Leader::Controllers.standing(facts);
-    let silence = Leader::Controllers.silence(facts);
-    let reason = if matches!(standing, Standing::Silent(_)) { "ControllersNotRunning" } else { "NotObserved" };
-    let sentence = format!("The controller of {workload} {what}{silence}.");
+    let state = Leader::Controllers.state(facts);
+    let outage_note = Leader::Controllers.outage_note(facts);
+    let reason = if matches!(state, LeaderState::Expired(_)) { "ControllersNotRunning" } else { "NotObserved" };
+    let sentence = format!("The controller of {workload} {what}{outage_note}.");
     let answer = Answer::new(Component::Controllers, reason, sentence).since(workload.written());
     answer.next(format!("check that the {kind} controller is running"))
 }
@@ -131,7 +131,7 @@ pub(crate) fn is_finished(workload: &Object) -> bool {
 }
 
 /// A Job that failed.
-fn over(facts: &Facts, workload: &Object) -> Option<Answer> {
+fn failed_job(facts: &Facts, workload: &Object) -> Option<Answer> {
     let failed = workload.condition("Failed").filter(|c| c.status == "True" && workload.kind() == "Job")?;
     let pods = pods(facts, workload);
     let culprit =
@@ -143,32 +143,32 @@ fn over(facts: &Facts, workload: &Object) -> Option<Answer> {
 }
 
 /// An object that it owns is blocked: another workload, or a Pod.
-fn below(facts: &Facts, workload: &Object) -> Option<Answer> {
+fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Answer> {
     let next = match workload.kind() {
         "Deployment" => "ReplicaSet",
         "CronJob" => "Job",
         _ => return of_own_pods(facts, workload),
     };
-    let mut made: Vec<&Object> = facts.all(next).filter(|one| one.is_of(workload)).collect();
+    let mut owned: Vec<&Object> = facts.all(next).filter(|one| one.is_of(workload)).collect();
     // The newest first: that is the one that a roll-out waits for.
     let revision =
         |one: &&Object| one.annotation("deployment.kubernetes.io/revision").parse::<i64>().unwrap_or_default();
-    made.sort_by_key(|one| std::cmp::Reverse((revision(one), one.created())));
-    made.truncate(if workload.kind() == "CronJob" { 1 } else { made.len() });
-    made.into_iter().filter(|one| wanted(one) > 0).find_map(|one| answer(facts, one))
+    owned.sort_by_key(|one| std::cmp::Reverse((revision(one), one.created())));
+    owned.truncate(if workload.kind() == "CronJob" { 1 } else { owned.len() });
+    owned.into_iter().filter(|one| wanted(one) > 0).find_map(|one| answer(facts, one))
 }
 
 /// Diagnoses its active Pods, or its failed Pods if too few are active.
 fn of_own_pods(facts: &Facts, workload: &Object) -> Option<Answer> {
-    let (over, active): (Vec<&Object>, Vec<&Object>) =
+    let (finished, active): (Vec<&Object>, Vec<&Object>) =
         pods(facts, workload).into_iter().partition(|pod| matches!(pod.text("/status/phase"), "Succeeded" | "Failed"));
     let is_short = workload.kind() == "Job" || is_below(active.len(), wanted(workload));
-    of_pods(facts, &active).or_else(|| if is_short { of_pods(facts, &over) } else { None })
+    of_pods(facts, &active).or_else(|| if is_short { of_pods(facts, &finished) } else { None })
 }
 
 /// Whether there are fewer than wanted.
-fn is_below(there: usize, wanted: i64) -> bool {
-    usize::try_from(wanted).is_ok_and(|wanted| there < wanted)
+fn is_below(existing: usize, wanted: i64) -> bool {
+    usize::try_from(wanted).is_ok_and(|wanted| existing < wanted)
 }
 
 fn pods<'a>(facts: &'a Facts, workload: &Object) -> Vec<&'a Object> {
@@ -177,21 +177,21 @@ fn pods<'a>(facts: &'a Facts, workload: &Object) -> Vec<&'a Object> {
 
 /// The most common diagnosis of these Pods. Terminating ones are skipped, since they are being replaced.
 pub(crate) fn of_pods(facts: &Facts, pods: &[&Object]) -> Option<Answer> {
-    let staying: Vec<&&Object> = pods.iter().filter(|pod| pod.deleted().is_none()).collect();
+    let remaining: Vec<&&Object> = pods.iter().filter(|pod| pod.deleted().is_none()).collect();
     let mut found: BTreeMap<(Component, String), Vec<Answer>> = BTreeMap::new();
-    for answer in staying.iter().filter_map(|pod| pod::answer(facts, pod)) {
+    for answer in remaining.iter().filter_map(|pod| pod::answer(facts, pod)) {
         found.entry((answer.component, answer.reason.clone())).or_default().push(answer);
     }
     let most = found.into_values().max_by_key(|same| (same.len(), std::cmp::Reverse(same[0].component)))?;
-    let (same, all) = (most.len(), staying.len());
+    let (same, all) = (most.len(), remaining.len());
     let mut first = most.into_iter().next()?;
     if same > 1 {
-        first.sentence = format!("{} This affects {same} of {all} Pods.", ended(&first.sentence));
+        first.sentence = format!("{} This affects {same} of {all} Pods.", with_full_stop(&first.sentence));
     }
     Some(first)
 }
 
-fn ended(sentence: &str) -> String {
+fn with_full_stop(sentence: &str) -> String {
     if sentence.ends_with(['.', '!', '?']) { sentence.to_owned() } else { format!("{sentence}.") }
 }
 
@@ -202,7 +202,7 @@ fn is_suspended(workload: &Object) -> bool {
 /// It is paused or suspended.
 fn halted(workload: &Object) -> Option<Answer> {
     let kind = workload.kind().to_lowercase();
-    let n = crate::words::flag(workload.namespace());
+    let n = crate::text::flag(workload.namespace());
     if is_suspended(workload) {
         let sentence = format!("{workload} is suspended: it starts nothing.");
         let answer = Answer::new(Component::Client, "Suspended", sentence).field(workload, "spec.suspend", "true");
@@ -238,7 +238,7 @@ fn awaits_deletion(workload: &Object) -> Option<Answer> {
     Some(answer.field(workload, "spec.updateStrategy.type", "OnDelete").next("delete the outdated Pods one at a time"))
 }
 
-/// No Pod is in trouble, but some are missing.
+/// No Pod has a fault, but some are missing.
 fn incomplete(facts: &Facts, workload: &Object) -> Option<Answer> {
     if is_finished(workload) || matches!(workload.kind(), "CronJob") {
         return None;
@@ -254,10 +254,10 @@ fn incomplete(facts: &Facts, workload: &Object) -> Option<Answer> {
         let is_missing = wanted(workload) > 0 && facts.lacks("ReplicaSet", |one| one.is_of(workload));
         return is_missing.then(|| controllers(facts, workload, "has not created a ReplicaSet for it"));
     }
-    let there = pods(facts, workload).into_iter().filter(|pod| pod.deleted().is_none()).count();
-    let missing = usize::try_from(wanted(workload)).unwrap_or_default().saturating_sub(there);
+    let existing = pods(facts, workload).into_iter().filter(|pod| pod.deleted().is_none()).count();
+    let missing = usize::try_from(wanted(workload)).unwrap_or_default().saturating_sub(existing);
     // Jobs near completion and ordered StatefulSets create fewer Pods at a time.
-    let is_steady = matches!(workload.kind(), "ReplicaSet" | "ReplicationController" | "DaemonSet") || there == 0;
+    let is_steady = matches!(workload.kind(), "ReplicaSet" | "ReplicationController" | "DaemonSet") || existing == 0;
     (missing > 0 && is_steady && facts.knows("Pod"))
         .then(|| controllers(facts, workload, &format!("has yet to create {}", counted(missing, "Pod"))))
 }

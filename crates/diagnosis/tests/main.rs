@@ -1,6 +1,6 @@
 //! Table-driven tests of the diagnosis. `cases/*.yaml` hold objects, events and API errors in the format and wording of
 //! Kubernetes 1.37.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on ends")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 
@@ -96,7 +96,7 @@ fn call(value: &Value) -> Call {
 }
 
 /// Describes how the diagnosis differs from the expected one.
-fn complaint(case: &Value, answer: &Answer) -> Option<String> {
+fn mismatch(case: &Value, answer: &Answer) -> Option<String> {
     let found = format!("{} {}", answer.component, answer.reason);
     let says = list(&case["says"]).map(text).find(|words| !serde_json::to_string(answer).unwrap().contains(words));
     if found == text(&case["answer"]) && says.is_none() {
@@ -108,15 +108,15 @@ fn complaint(case: &Value, answer: &Answer) -> Option<String> {
 fn check(file: &Path) -> (usize, Vec<String>) {
     let parsed = yaml::parse(&std::fs::read(file).unwrap()).unwrap().value;
     let cases: Vec<&Value> = list(&parsed["cases"]).collect();
-    let judge = |case: &&Value| complaint(case, &diagnose(&facts(&parsed["shared"], case)));
-    (cases.len(), cases.iter().filter_map(judge).collect())
+    let check_case = |case: &&Value| mismatch(case, &diagnose(&facts(&parsed["shared"], case)));
+    (cases.len(), cases.iter().filter_map(check_case).collect())
 }
 
 #[test]
 fn the_component_at_fault_is_named() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
     let (mut count, mut complaints) = (0, Vec::new());
-    for entry in std::fs::read_dir(folder).unwrap() {
+    for entry in std::fs::read_dir(directory).unwrap() {
         let (more, wrong) = check(&entry.unwrap().path());
         count += more;
         complaints.extend(wrong);
@@ -128,7 +128,7 @@ fn the_component_at_fault_is_named() {
 /// A caller with few permissions gets a less specific diagnosis, not a different one. An object is never reported
 /// missing if its kind was not listed.
 #[test]
-fn what_cannot_be_seen_is_not_missing() {
+fn unreadable_objects_are_not_reported_as_missing() {
     let pod = r#"{"kind": "Pod", "metadata": {"name": "p", "namespace": "default", "uid": "p"},
         "spec": {"nodeName": "n1"}, "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}"#;
     let mut facts = Facts::new(

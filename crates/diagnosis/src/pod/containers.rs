@@ -7,7 +7,7 @@ use super::handlers;
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::words::quoted;
+use crate::text::quoted;
 
 /// The waiting reasons of an unavailable image.
 const IMAGE: [&str; 7] = [
@@ -42,7 +42,7 @@ fn missing_image(pod: &Object, own: &str, message: &str) -> String {
 }
 
 /// Whether the container is still being created for the first time.
-pub(super) fn is_being_made(status: &Value) -> bool {
+pub(super) fn is_being_created(status: &Value) -> bool {
     let state = &status["state"];
     let waits = state["waiting"].is_object() || state.as_object().is_none_or(serde_json::Map::is_empty);
     let reason = state["waiting"]["reason"].as_str().unwrap_or_default();
@@ -84,7 +84,7 @@ fn stuck(pod: &Object, status: &Value) -> Option<Answer> {
             answer(Component::Runtime, "its node's runtime is too old")
         }
         "CreateContainerConfigError" => answer(Component::Workload, "its configuration is invalid"),
-        "CreateContainerError" | "RunContainerError" if is_programs(message) => {
+        "CreateContainerError" | "RunContainerError" if is_command_error(message) => {
             answer(Component::Workload, "its command cannot be run")
         }
         "CreateContainerError" | "RunContainerError" => answer(Component::Runtime, "the runtime fails"),
@@ -105,15 +105,15 @@ fn lacks_configuration(message: &str) -> bool {
 
 /// The newest failure event of this probe of the container.
 pub(super) fn probe_failure<'a>(facts: &'a Facts, pod: &Object, container: &str, probe: &str) -> Option<&'a Object> {
-    let told = facts.events(pod, &["Unhealthy", "ProbeWarning"]);
+    let events = facts.events(pod, &["Unhealthy", "ProbeWarning"]);
     let is_its = |event: &&Object| {
         event.note().to_lowercase().starts_with(probe) && event.event_container().is_none_or(|name| name == container)
     };
-    told.filter(is_its).max_by_key(|event| event.event_last())
+    events.filter(is_its).max_by_key(|event| event.event_last())
 }
 
 /// Whether the runtime's error is about the container's command.
-pub(super) fn is_programs(message: &str) -> bool {
+pub(super) fn is_command_error(message: &str) -> bool {
     let words =
         ["exec:", "executable file not found", "no such file or directory", "permission denied", "exec format error"];
     words.iter().any(|word| message.contains(word)) && !message.contains(".sock")
@@ -126,10 +126,10 @@ pub(super) fn unready(facts: &Facts, pod: &Object) -> Option<Answer> {
     let runs = |status: &&Value| status["state"]["running"].is_object() && status["ready"] != true;
     let status = pod.list(path).iter().find(runs)?;
     let name = status["name"].as_str().unwrap_or_default();
-    let began = status["state"]["running"]["startedAt"].as_str().and_then(|at| time::parse(at).ok());
+    let started = status["state"]["running"]["startedAt"].as_str().and_then(|at| time::parse(at).ok());
     if !initialized {
         let sentence = format!("{pod} is waiting for its init container {name} to finish.");
-        let answer = Answer::new(Component::Workload, "PodInitializing", sentence).since(began);
+        let answer = Answer::new(Component::Workload, "PodInitializing", sentence).since(started);
         return Some(answer.next(logs(pod, name, "")));
     }
     let probe = if status["started"] == false { "startup" } else { "readiness" };
@@ -142,7 +142,7 @@ pub(super) fn unready(facts: &Facts, pod: &Object) -> Option<Answer> {
         }
         None => {
             let sentence = format!("Container {name} of {pod} is running, but its {described} has not passed yet.");
-            Answer::new(Component::Workload, "ContainersNotReady", sentence).since(began)
+            Answer::new(Component::Workload, "ContainersNotReady", sentence).since(started)
         }
     };
     let answer = handlers::advise(answer, pod, name, probe, failure.map_or("", Object::note));
@@ -155,6 +155,6 @@ pub(super) fn unready(facts: &Facts, pod: &Object) -> Option<Answer> {
 
 /// The command that shows a container's log.
 pub(super) fn logs(pod: &Object, container: &str, flags: &str) -> String {
-    let n = crate::words::flag(pod.namespace());
+    let n = crate::text::flag(pod.namespace());
     format!("kubectl logs {} -c {}{flags}{n}", quoted(pod.name()), quoted(container))
 }

@@ -4,29 +4,29 @@ use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::time;
 
-use super::containers::{is_programs, logs, probe_failure, spec_of, statuses};
+use super::containers::{is_command_error, logs, probe_failure, spec_of, statuses};
 use super::handlers;
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::words::{between, count};
+use crate::text::{between, count};
 
 /// After this many seconds of running, the kubelet resets a container's backoff.
-const STEADY: i64 = 600;
+const STABLE_AFTER: i64 = 600;
 /// The number of restarts that a ready container may have and still count as healthy.
-const MISHAPS: i64 = 1;
+const TOLERATED_RESTARTS: i64 = 1;
 /// Run times vary, so the next exit is expected within this multiple of the average.
-const SPREAD: i64 = 3;
+const RUN_TIME_FACTOR: i64 = 3;
 /// The default grace period in seconds, and how much later the kubelet may observe the exit.
 const GRACE: i64 = 30;
-const LATE: i64 = 10;
+const OBSERVATION_SLACK: i64 = 10;
 /// The exit codes of SIGKILL and SIGTERM.
 const KILLED: [i64; 2] = [137, 143];
 /// The reason of an exit that the kubelet did not observe, as after a reboot.
-const UNSEEN: &str = "ContainerStatusUnknown";
+const STATUS_UNKNOWN: &str = "ContainerStatusUnknown";
 
 /// How a container exited.
-struct End<'a> {
+struct Exit<'a> {
     container: &'a str,
     code: i64,
     reason: &'a str,
@@ -34,7 +34,7 @@ struct End<'a> {
     at: Option<Timestamp>,
 }
 
-impl<'a> End<'a> {
+impl<'a> Exit<'a> {
     fn read(status: &'a Value, state: &str) -> Option<Self> {
         let ended = &status[state]["terminated"];
         let text = |field: &str| ended[field].as_str().unwrap_or_default();
@@ -52,19 +52,21 @@ impl<'a> End<'a> {
         !matches!(self.reason, "StartError" | "ContainerCannotRun")
     }
 
-    /// Whether this exit no longer explains the container that has run since `began`: it was a start failure, or a
+    /// Whether this exit no longer explains the container that has run since `started`: it was a start failure, or a
     /// single exit and the readiness probe now fails.
-    fn is_behind(&self, facts: &Facts, pod: &Object, restarts: i64, began: Timestamp) -> bool {
+    fn is_obsolete(&self, facts: &Facts, pod: &Object, restarts: i64, started: Timestamp) -> bool {
         let failure = probe_failure(facts, pod, self.container, "readiness").and_then(Object::event_last);
-        !self.ran() || restarts <= MISHAPS && failure.is_some_and(|at| at >= began)
+        !self.ran() || restarts <= TOLERATED_RESTARTS && failure.is_some_and(|at| at >= started)
     }
 
     /// Whether a long-running container is likely to be OOM-killed again: it has restarted more than once, and has not
     /// outlived its usual run time.
-    fn recurs(&self, facts: &Facts, pod: &Object, restarts: i64, began: Timestamp) -> bool {
+    fn recurs(&self, facts: &Facts, pod: &Object, restarts: i64, started: Timestamp) -> bool {
         let Some((created, ended)) = pod.created().zip(self.at) else { return false };
-        let lived = ended.duration_since(created).as_secs();
-        self.reason == "OOMKilled" && restarts > MISHAPS && facts.age(began) * restarts <= SPREAD * lived
+        let age = ended.duration_since(created).as_secs();
+        self.reason == "OOMKilled"
+            && restarts > TOLERATED_RESTARTS
+            && facts.age(started) * restarts <= RUN_TIME_FACTOR * age
     }
 
     /// The diagnosis of this exit, for a container with this restart count.
@@ -74,10 +76,10 @@ impl<'a> End<'a> {
             Ok(0) | Err(_) => String::new(),
             Ok(restarts) => format!(", and was restarted {}", count(restarts, "time")),
         };
-        let said = if message.is_empty() { String::new() } else { format!(": {}", message.trim()) };
+        let detail = if message.is_empty() { String::new() } else { format!(": {}", message.trim()) };
         let (component, word, what) = match *reason {
             "OOMKilled" => (Component::Workload, "OOMKilled", out_of_memory(pod, container)),
-            "StartError" | "ContainerCannotRun" if !is_programs(message) => {
+            "StartError" | "ContainerCannotRun" if !is_command_error(message) => {
                 (Component::Runtime, *reason, "could not be started by the runtime".to_owned())
             }
             "StartError" | "ContainerCannotRun" => {
@@ -90,7 +92,7 @@ impl<'a> End<'a> {
             ),
         };
         let answer =
-            Answer::new(component, word, format!("Container {container} of {pod} {what}{again}{said}")).since(*at);
+            Answer::new(component, word, format!("Container {container} of {pod} {what}{again}{detail}")).since(*at);
         let ended = format!("{reason}, exit code {code}");
         let answer = answer.field(pod, &format!("status.containerStatuses[{container}]"), ended);
         let previous = if restarts > 0 { " --previous" } else { "" };
@@ -119,76 +121,79 @@ fn out_of_memory(pod: &Object, container: &str) -> String {
 pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     statuses(pod).find_map(|status| {
         let restarts = status["restartCount"].as_i64().unwrap_or_default();
-        let now = End::read(status, "state").filter(|end| end.code != 0);
-        let end = now.or_else(|| End::read(status, "lastState")).filter(|end| end.reason != UNSEEN)?;
-        let began = status["state"]["running"]["startedAt"].as_str().and_then(|at| time::parse(at).ok());
+        let now = Exit::read(status, "state").filter(|exit| exit.code != 0);
+        let exit = now.or_else(|| Exit::read(status, "lastState")).filter(|exit| exit.reason != STATUS_UNKNOWN)?;
+        let started = status["state"]["running"]["startedAt"].as_str().and_then(|at| time::parse(at).ok());
         let is_done = status["state"]["terminated"]["exitCode"] == 0;
         if is_done {
             return None;
         }
-        if let Some(began) = began.filter(|at| facts.age(*at) > STEADY) {
-            return end.recurs(facts, pod, restarts, began).then(|| end.answer(pod, restarts));
+        if let Some(started) = started.filter(|at| facts.age(*at) > STABLE_AFTER) {
+            return exit.recurs(facts, pod, restarts, started).then(|| exit.answer(pod, restarts));
         }
-        let is_over = status["ready"] == true && restarts <= MISHAPS
-            || began.is_some_and(|began| end.is_behind(facts, pod, restarts, began));
-        killed(facts, pod, &end).or_else(|| (!is_over).then(|| end.answer(pod, restarts)))
+        let has_recovered = status["ready"] == true && restarts <= TOLERATED_RESTARTS
+            || started.is_some_and(|started| exit.is_obsolete(facts, pod, restarts, started));
+        killed(facts, pod, &exit).or_else(|| (!has_recovered).then(|| exit.answer(pod, restarts)))
     })
 }
 
 /// The kubelet killed the container because its postStart hook or a probe failed.
-fn killed(facts: &Facts, pod: &Object, end: &End<'_>) -> Option<Answer> {
-    if end.reason == "OOMKilled" {
+fn killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Answer> {
+    if exit.reason == "OOMKilled" {
         return None;
     }
     let grace = pod.number("/spec/terminationGracePeriodSeconds").unwrap_or(GRACE);
     // An older event belongs to another exit. But kubelets throttle repeated events, so it still explains an exit by
     // signal.
-    let longest = if KILLED.contains(&end.code) { i64::MAX } else { grace + LATE };
-    let is_of_end = |event: &Object| {
-        let took = end.at.zip(event.event_last()).map(|(ended, told)| ended.duration_since(told).as_secs());
+    let longest = if KILLED.contains(&exit.code) { i64::MAX } else { grace + OBSERVATION_SLACK };
+    let is_of_exit = |event: &Object| {
+        let took = exit.at.zip(event.event_last()).map(|(ended, reported)| ended.duration_since(reported).as_secs());
         took.is_some_and(|seconds| (-1..=longest).contains(&seconds))
     };
-    if let Some(answer) = handlers::post_start_failed(facts, pod, end.container, is_of_end) {
+    if let Some(answer) = handlers::post_start_failed(facts, pod, exit.container, is_of_exit) {
         return Some(answer);
     }
     // `Container c failed liveness probe, will be restarted`.
     let probe = |event: &'_ Object| between(event.note(), " failed ", " probe").map(str::to_owned);
-    let is_its = |event: &Object| between(event.note(), "Container ", " failed ") == Some(end.container);
+    let is_its = |event: &Object| between(event.note(), "Container ", " failed ") == Some(exit.container);
     let (event, probe) = facts
         .events(pod, &["Killing"])
-        .filter(|event| is_its(event) && is_of_end(event))
+        .filter(|event| is_its(event) && is_of_exit(event))
         .find_map(|event| Some((event, probe(event)?)))?;
-    let why = probe_failure(facts, pod, end.container, &probe);
-    let said = why.map(|event| format!(": {}", event.note())).unwrap_or_default();
+    let why = probe_failure(facts, pod, exit.container, &probe);
+    let detail = why.map(|event| format!(": {}", event.note())).unwrap_or_default();
     let outcome = if pod.text("/status/phase") == "Failed" { "was killed" } else { "keeps restarting" };
-    let described = handlers::probe(pod, end.container, &probe);
-    let sentence = format!("Container {} of {pod} {outcome} because its {described} fails{said}", end.container);
+    let described = handlers::probe(pod, exit.container, &probe);
+    let sentence = format!("Container {} of {pod} {outcome} because its {described} fails{detail}", exit.container);
     let answer = Answer::new(Component::Workload, "Unhealthy", sentence).event(event);
     let answer = why.into_iter().fold(answer, Answer::event);
-    let answer = handlers::advise(answer, pod, end.container, &probe, &said);
+    let answer = handlers::advise(answer, pod, exit.container, &probe, &detail);
     Some(
         answer
             .next(format!("check the {probe} probe's settings and that the application responds in time"))
-            .next(logs(pod, end.container, " --previous")),
+            .next(logs(pod, exit.container, " --previous")),
     )
 }
 
 /// Describes the past restarts of a healthy Pod.
 pub(crate) fn history(pod: &Object) -> String {
-    let told = statuses(pod).filter_map(|status| {
+    let restarted = statuses(pod).filter_map(|status| {
         let restarts = usize::try_from(status["restartCount"].as_i64()?).ok().filter(|restarts| *restarts > 0)?;
         let name = status["name"].as_str().unwrap_or_default();
-        let last = End::read(status, "lastState").map(|end| {
-            let at = end.at.map(|at| format!(" at {}", time::format(at))).unwrap_or_default();
-            format!(", the last time after {}, exit code {}{at}", end.reason, end.code)
+        let last = Exit::read(status, "lastState").map(|exit| {
+            let at = exit.at.map(|at| format!(" at {}", time::format(at))).unwrap_or_default();
+            format!(", the last time after {}, exit code {}{at}", exit.reason, exit.code)
         });
         Some(format!("; its container {name} was restarted {}{}", count(restarts, "time"), last.unwrap_or_default()))
     });
-    told.collect()
+    restarted.collect()
 }
 
 /// The exit that made the Pod fail.
 pub(super) fn ended(facts: &Facts, pod: &Object) -> Option<Answer> {
-    let ends = statuses(pod).filter_map(|status| End::read(status, "state"));
-    ends.into_iter().find(|end| end.code != 0).map(|end| killed(facts, pod, &end).unwrap_or_else(|| end.answer(pod, 0)))
+    let exits = statuses(pod).filter_map(|status| Exit::read(status, "state"));
+    exits
+        .into_iter()
+        .find(|exit| exit.code != 0)
+        .map(|exit| killed(facts, pod, &exit).unwrap_or_else(|| exit.answer(pod, 0)))
 }

@@ -3,7 +3,7 @@
 
 /// The results of the scheduler's filters.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Refusals<'a> {
+pub(super) struct FilterResults<'a> {
     /// The number of nodes.
     pub(super) nodes: usize,
     /// How many nodes each reason excluded, the most relevant reason first.
@@ -11,7 +11,7 @@ pub(super) struct Refusals<'a> {
 }
 
 /// Messages about insufficient resources, and their reasons.
-const AMOUNTS: [(&str, &str); 6] = [
+const RESOURCES: [(&str, &str); 6] = [
     ("Insufficient cpu", "InsufficientCPU"),
     ("Insufficient memory", "InsufficientMemory"),
     ("Insufficient ephemeral-storage", "InsufficientEphemeralStorage"),
@@ -35,7 +35,7 @@ const VOLUMES: [(&str, &str); 11] = [
     ("ReadWriteOncePod", "ReadWriteOncePodConflict"),
 ];
 /// Messages about placement, which often exclude nodes on purpose.
-const PLACES: [(&str, &str); 5] = [
+const PLACEMENT: [(&str, &str); 5] = [
     ("node affinity/selector", "NodeAffinity"),
     ("topology spread constraints", "PodTopologySpread"),
     ("affinity", "InterPodAffinity"),
@@ -43,7 +43,7 @@ const PLACES: [(&str, &str); 5] = [
     ("unschedulable", "NodeUnschedulable"),
 ];
 
-impl<'a> Refusals<'a> {
+impl<'a> FilterResults<'a> {
     /// Reads the message of `FailedScheduling` or of the condition PodScheduled.
     pub(super) fn read(message: &'a str) -> Option<Self> {
         let (head, rest) = message.split_once(" nodes are available: ")?;
@@ -69,11 +69,11 @@ impl<'a> Refusals<'a> {
     }
 
     /// The CamelCase name of the first reason.
-    pub(super) fn word(&self) -> &'static str {
+    pub(super) fn reason_name(&self) -> &'static str {
         self.reasons
             .first()
             .and_then(|(_, reason)| known().nth(rank(reason)))
-            .map_or("Unschedulable", |(_, word)| *word)
+            .map_or("Unschedulable", |(_, reason_name)| *reason_name)
     }
 
     /// Whether the Pod's volumes excluded every node.
@@ -83,15 +83,15 @@ impl<'a> Refusals<'a> {
     }
 
     /// `2 of 3 nodes: Insufficient cpu; 1 of 3 nodes: …`
-    pub(super) fn told(&self) -> String {
-        let told = |(count, reason): &(usize, &str)| format!("{count} of {} nodes: {reason}", self.nodes);
-        self.reasons.iter().map(told).collect::<Vec<_>>().join("; ")
+    pub(super) fn summary(&self) -> String {
+        let summary = |(count, reason): &(usize, &str)| format!("{count} of {} nodes: {reason}", self.nodes);
+        self.reasons.iter().map(summary).collect::<Vec<_>>().join("; ")
     }
 }
 
 /// All known messages, ordered by how likely the user has to act on them.
 fn known() -> impl Iterator<Item = &'static (&'static str, &'static str)> {
-    AMOUNTS.iter().chain(&VOLUMES).chain(&PLACES)
+    RESOURCES.iter().chain(&VOLUMES).chain(&PLACEMENT)
 }
 
 fn rank(reason: &str) -> usize {
@@ -104,7 +104,7 @@ mod tests {
 
     /// Messages of kube-scheduler 1.37.
     #[test]
-    fn the_schedulers_account_is_read() {
+    fn parses_scheduler_messages() {
         let cases = [
             (
                 "0/2 nodes are available: 2 Insufficient cpu, 2 Insufficient memory. preemption: 0/2 nodes are available: 2 Preemption is not helpful for scheduling.",
@@ -147,11 +147,11 @@ mod tests {
                 "1 of 1 nodes: node(s) didn't match pod anti-affinity rules",
             ),
         ];
-        for (message, word, told) in cases {
-            let refusals = Refusals::read(message).unwrap();
-            assert_eq!((refusals.word(), refusals.told().as_str()), (word, told));
+        for (message, reason_name, summary) in cases {
+            let results = FilterResults::read(message).unwrap();
+            assert_eq!((results.reason_name(), results.summary().as_str()), (reason_name, summary));
         }
-        assert_eq!(Refusals::read("no nodes available to schedule pods"), None);
+        assert_eq!(FilterResults::read("no nodes available to schedule pods"), None);
     }
 
     /// A volume that is pinned to one node is not the cause if the other node has a taint or too little CPU.
@@ -159,10 +159,10 @@ mod tests {
     fn volumes_are_to_blame_if_they_keep_the_pod_off_every_node() {
         for volume in ["had volume node affinity conflict", "didn't match PersistentVolume's node affinity"] {
             let all = format!("0/2 nodes are available: 2 node(s) {volume}.");
-            assert!(Refusals::read(&all).unwrap().is_of_volumes(), "{all}");
+            assert!(FilterResults::read(&all).unwrap().is_of_volumes(), "{all}");
             let some = format!("0/2 nodes are available: 1 node(s) {volume}, 1 Insufficient cpu.");
-            let some = Refusals::read(&some).unwrap();
-            assert_eq!((some.is_of_volumes(), some.word()), (false, "InsufficientCPU"));
+            let some = FilterResults::read(&some).unwrap();
+            assert_eq!((some.is_of_volumes(), some.reason_name()), (false, "InsufficientCPU"));
         }
     }
 }

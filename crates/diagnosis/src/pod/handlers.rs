@@ -7,7 +7,7 @@ use super::containers::{logs, spec_of, statuses};
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::words::quoted;
+use crate::text::quoted;
 
 /// What a hook or probe does, such as `HTTP GET /healthz on port 8080`.
 fn describe(handler: &Value) -> Option<String> {

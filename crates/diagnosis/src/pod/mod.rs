@@ -59,17 +59,17 @@ fn on_node(facts: &Facts, pod: &Object) -> Option<Answer> {
         let sentence = format!("{pod} is bound to node {name}, which does not exist.");
         return Some(Answer::new(Component::Node, "NodeNotFound", sentence).field(pod, "spec.nodeName", name));
     };
-    if let Some(silent) = node::silent(facts, node) {
+    if let Some(node_fault) = node::heartbeat_lost(facts, node) {
         return Some(match node::eviction(node, pod) {
             Some(at) if pod.deleted().is_none() => {
                 let word = if at > facts.now { "is evicted" } else { "was due to be evicted" };
-                let sentence = format!("{} {pod} {word} at {}.", silent.sentence, time::format(at));
-                Answer { sentence, ..silent }
+                let sentence = format!("{} {pod} {word} at {}.", node_fault.sentence, time::format(at));
+                Answer { sentence, ..node_fault }
             }
-            _ => silent,
+            _ => node_fault,
         });
     }
-    if is_ready(pod) { None } else { node::trouble(facts, node).filter(|answer| answer.component != Component::Node) }
+    if is_ready(pod) { None } else { node::fault(facts, node).filter(|answer| answer.component != Component::Node) }
 }
 
 /// The Pod is in the phase Failed.

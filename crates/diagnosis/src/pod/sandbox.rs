@@ -1,11 +1,11 @@
 //! The steps between scheduling and the first container: volumes, the sandbox, its network and images. Their failures are
 //! in the kubelet's events.
 
-use super::containers::{is_being_made, statuses};
+use super::containers::{is_being_created, statuses};
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::words::between;
+use crate::text::between;
 use crate::{calls, claim};
 
 /// The event reasons of such failures, and the component at fault unless the message indicates another.
@@ -22,16 +22,16 @@ const FAILURES: [(&str, Component); 9] = [
 ];
 
 /// Events that show that the volumes, sandbox and network are set up.
-const BEYOND: [&str; 4] = ["Pulling", "Pulled", "Created", "Started"];
+const PAST_SETUP: [&str; 4] = ["Pulling", "Pulled", "Created", "Started"];
 
 /// No container has started yet.
 pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
-    if has_begun(pod) {
+    if has_started(pod) {
         return None;
     }
     let reasons = FAILURES.map(|(reason, _)| reason);
-    let beyond = facts.event(pod, &BEYOND).and_then(Object::event_last);
-    match facts.event(pod, &reasons).filter(|event| beyond.is_none() || event.event_last() > beyond) {
+    let past_setup = facts.event(pod, &PAST_SETUP).and_then(Object::event_last);
+    match facts.event(pod, &reasons).filter(|event| past_setup.is_none() || event.event_last() > past_setup) {
         Some(event) => {
             // The kubelet's timeout is only the symptom of a failed attachment.
             let cause = facts.event(pod, &["FailedAttachVolume"]).filter(|_| event.note().contains("VolumeAttachment"));
@@ -40,13 +40,13 @@ pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
             let claim = claim::of_pod(facts, pod).filter(|_| answer.component == Component::Volume);
             Some(claim.map_or(answer, |claim| claim.event(event)))
         }
-        None => Some(pulling(facts, pod).unwrap_or_else(|| untold(facts, pod))),
+        None => Some(pulling(facts, pod).unwrap_or_else(|| no_failure_reported(facts, pod))),
     }
 }
 
 /// A container is waiting for an image pull. Others may already be running.
 pub(super) fn pulling(facts: &Facts, pod: &Object) -> Option<Answer> {
-    if !statuses(pod).any(is_being_made) && has_begun(pod) {
+    if !statuses(pod).any(is_being_created) && has_started(pod) {
         return None;
     }
     let event = facts.event(pod, &["Pulling"])?;
@@ -62,9 +62,9 @@ pub(super) fn pulling(facts: &Facts, pod: &Object) -> Option<Answer> {
 }
 
 /// Whether any container has run or tried to.
-fn has_begun(pod: &Object) -> bool {
+fn has_started(pod: &Object) -> bool {
     let runs = pod.text("/status/phase") == "Running" && pod.list("/status/containerStatuses").is_empty();
-    runs || statuses(pod).any(|status| !is_being_made(status))
+    runs || statuses(pod).any(|status| !is_being_created(status))
 }
 
 fn failed(pod: &Object, event: &Object) -> Answer {
@@ -102,10 +102,17 @@ fn volume_advice(note: &str) -> &'static str {
 
 /// The component behind a failure to create the sandbox.
 fn blame(note: &str) -> (Component, &'static str) {
-    let says = |words: &[&str]| words.iter().any(|word| note.contains(word));
-    if says(&["sandbox image", "failed to pull image", "pause image"]) {
+    let mentions = |words: &[&str]| words.iter().any(|word| note.contains(word));
+    if mentions(&["sandbox image", "failed to pull image", "pause image"]) {
         (Component::Image, "its sandbox image is not available")
-    } else if says(&["network for sandbox", "sandbox network", "plugin type=", "cni", "CNI", "failed to find plugin"]) {
+    } else if mentions(&[
+        "network for sandbox",
+        "sandbox network",
+        "plugin type=",
+        "cni",
+        "CNI",
+        "failed to find plugin",
+    ]) {
         (Component::Network, "the network plugin fails")
     } else {
         (Component::Runtime, "the runtime cannot create its sandbox")
@@ -113,11 +120,11 @@ fn blame(note: &str) -> (Component, &'static str) {
 }
 
 /// The kubelet has reported no failure yet.
-fn untold(facts: &Facts, pod: &Object) -> Answer {
+fn no_failure_reported(facts: &Facts, pod: &Object) -> Answer {
     let scheduled = pod.condition("PodScheduled").and_then(|condition| condition.since).or_else(|| pod.created());
     let node = pod.text("/spec/nodeName");
-    let taken = pod.time("/status/startTime").is_some();
-    let (reason, sentence) = match taken {
+    let accepted = pod.time("/status/startTime").is_some();
+    let (reason, sentence) = match accepted {
         true => ("ContainerCreating", format!("The kubelet of {node} is setting {pod} up.")),
         false => ("NotStarted", format!("The kubelet of {node} has not started {pod} yet.")),
     };

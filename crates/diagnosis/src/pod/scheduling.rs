@@ -6,16 +6,16 @@ use serde_json::Value;
 use trireme_machinery::placement::{Expression, NodeTerm, Taint};
 use trireme_machinery::resources;
 
-use super::filters::Refusals;
+use super::filters::FilterResults;
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
-use crate::leaders::{Leader, Standing};
+use crate::leaders::{Leader, LeaderState};
 use crate::object::{Condition, Object};
-use crate::words::quoted;
+use crate::text::quoted;
 use crate::{claim, deletion, node};
 
 /// The taints of unhealthy nodes.
-const UNWELL: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
+const UNHEALTHY_TAINTS: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
 
 pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     if !pod.text("/spec/nodeName").is_empty() {
@@ -29,7 +29,7 @@ pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
     }
     match pod.condition("PodScheduled").filter(|condition| condition.status == "False") {
         Some(condition) => Some(unschedulable(facts, pod, &condition)),
-        None => Some(not_looked_at(facts, pod)),
+        None => Some(unprocessed(facts, pod)),
     }
 }
 
@@ -39,16 +39,16 @@ fn gated(pod: &Object, gate: &str) -> Answer {
     answer.field(pod, "spec.schedulingGates", gate)
 }
 
-fn not_looked_at(facts: &Facts, pod: &Object) -> Answer {
+fn unprocessed(facts: &Facts, pod: &Object) -> Answer {
     let name = pod.text("/spec/schedulerName");
     let is_default = matches!(name, "" | "default-scheduler");
-    let (reason, sentence) = match Leader::Scheduler.standing(facts) {
+    let (reason, sentence) = match Leader::Scheduler.state(facts) {
         _ if !is_default => {
             ("SchedulerNotFound", format!("{pod} is waiting for a scheduler named {name}, which has not processed it."))
         }
-        Standing::Silent(_) => {
-            let silence = Leader::Scheduler.silence(facts);
-            ("SchedulerNotRunning", format!("{pod} is waiting for the scheduler{silence}."))
+        LeaderState::Expired(_) => {
+            let outage_note = Leader::Scheduler.outage_note(facts);
+            ("SchedulerNotRunning", format!("{pod} is waiting for the scheduler{outage_note}."))
         }
         _ => ("Pending", format!("{pod} is waiting for the scheduler, which has not processed it yet.")),
     };
@@ -62,31 +62,31 @@ fn not_looked_at(facts: &Facts, pod: &Object) -> Answer {
 }
 
 fn unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>) -> Answer {
-    let shown = |answer: Answer| answer.condition(pod, condition);
-    let Some(refusals) = Refusals::read(condition.message) else {
+    let with_condition = |answer: Answer| answer.condition(pod, condition);
+    let Some(results) = FilterResults::read(condition.message) else {
         if condition.message.contains("no nodes available") {
             let sentence = format!("{pod} is waiting for a node: the cluster has none.");
-            return shown(Answer::new(Component::Node, "NoNodes", sentence).next("start a kubelet"));
+            return with_condition(Answer::new(Component::Node, "NoNodes", sentence).next("start a kubelet"));
         }
         let reason = if condition.reason.is_empty() { "Unschedulable" } else { condition.reason };
         let sentence = format!("{pod} cannot be scheduled: {}", condition.message);
-        return shown(Answer::new(Component::Scheduler, reason, sentence));
+        return with_condition(Answer::new(Component::Scheduler, reason, sentence));
     };
-    if refusals.is_of_volumes() {
-        return shown(claim::of_pod(facts, pod).unwrap_or_else(|| {
-            let sentence = format!("{pod} cannot be scheduled because of its volumes: {}.", refusals.told());
-            Answer::new(Component::Volume, refusals.word(), sentence)
+    if results.is_of_volumes() {
+        return with_condition(claim::of_pod(facts, pod).unwrap_or_else(|| {
+            let sentence = format!("{pod} cannot be scheduled because of its volumes: {}.", results.summary());
+            Answer::new(Component::Volume, results.reason_name(), sentence)
         }));
     }
-    if let Some(unwell) = only_unwell(facts, pod) {
-        return shown(unwell);
+    if let Some(unhealthy) = all_nodes_unhealthy(facts, pod) {
+        return with_condition(unhealthy);
     }
-    let sentence = format!("{pod} cannot be scheduled: {}.", refusals.told());
-    let answer = shown(Answer::new(Component::Scheduler, refusals.word(), sentence));
-    match refusals.word() {
-        "InsufficientCPU" => asks(facts, pod, answer, "cpu"),
-        "InsufficientMemory" => asks(facts, pod, answer, "memory"),
-        "NodeAffinity" => wants(facts, pod, answer),
+    let sentence = format!("{pod} cannot be scheduled: {}.", results.summary());
+    let answer = with_condition(Answer::new(Component::Scheduler, results.reason_name(), sentence));
+    match results.reason_name() {
+        "InsufficientCPU" => compare_requests(facts, pod, answer, "cpu"),
+        "InsufficientMemory" => compare_requests(facts, pod, answer, "memory"),
+        "NodeAffinity" => missing_labels(facts, pod, answer),
         "UntoleratedTaint" => tainted(facts, pod, answer),
         "NodePorts" => super::neighbors::port_holder(facts, pod, answer),
         "NodeUnschedulable" => answer.next("kubectl uncordon NODE"),
@@ -95,13 +95,14 @@ fn unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>) -> Answ
 }
 
 /// If every eligible node is unhealthy, that is the cause and the taint is only its symptom.
-fn only_unwell(facts: &Facts, pod: &Object) -> Option<Answer> {
+fn all_nodes_unhealthy(facts: &Facts, pod: &Object) -> Option<Answer> {
     let nodes: Vec<&Object> = facts.all("Node").filter(|node| fits(pod, node)).collect();
-    let is_unwell = |node: &&Object| untolerated(pod, node).iter().any(|key| UNWELL.contains(&key.as_str()));
-    if !nodes.iter().all(is_unwell) {
+    let is_unhealthy =
+        |node: &&Object| untolerated(pod, node).iter().any(|key| UNHEALTHY_TAINTS.contains(&key.as_str()));
+    if !nodes.iter().all(is_unhealthy) {
         return None;
     }
-    nodes.iter().find_map(|node| node::trouble(facts, node))
+    nodes.iter().find_map(|node| node::fault(facts, node))
 }
 
 /// Whether the node matches the Pod's node selector and required node affinity.
@@ -144,13 +145,13 @@ pub(super) fn untolerated(pod: &Object, node: &Object) -> Vec<String> {
 }
 
 /// Compares the Pod's request with the largest node.
-fn asks(facts: &Facts, pod: &Object, answer: Answer, resource: &str) -> Answer {
-    let asked = resources::of_pod_with_overhead(pod.at("/spec"), "requests").remove(resource).unwrap_or_default();
+fn compare_requests(facts: &Facts, pod: &Object, answer: Answer, resource: &str) -> Answer {
+    let requested = resources::of_pod_with_overhead(pod.at("/spec"), "requests").remove(resource).unwrap_or_default();
     let most = facts.all("Node").filter_map(|node| resources::parse(&node.at("/status/allocatable")[resource])).max();
-    let answer = answer.field(pod, "spec", format!("it requests {asked} of {resource} in total"));
+    let answer = answer.field(pod, "spec", format!("it requests {requested} of {resource} in total"));
     match most {
-        Some(most) if asked > most => answer.next(format!(
-            "it requests {asked}, and the largest node has {most}: lower the request or add a larger node"
+        Some(most) if requested > most => answer.next(format!(
+            "it requests {requested}, and the largest node has {most}: lower the request or add a larger node"
         )),
         Some(_) => answer.next("lower the request, add a node or remove other Pods (see `kubectl describe nodes`)"),
         None => answer,
@@ -158,7 +159,7 @@ fn asks(facts: &Facts, pod: &Object, answer: Answer, resource: &str) -> Answer {
 }
 
 /// The labels that no node has.
-fn wants(facts: &Facts, pod: &Object, answer: Answer) -> Answer {
+fn missing_labels(facts: &Facts, pod: &Object, answer: Answer) -> Answer {
     let selected = pod.at("/spec/nodeSelector").as_object().into_iter().flatten();
     let missing: Vec<String> = selected
         .into_iter()

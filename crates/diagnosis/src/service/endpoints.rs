@@ -9,7 +9,7 @@ use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::leaders::Leader;
 use crate::object::Object;
-use crate::words::quoted;
+use crate::text::quoted;
 use crate::{pod, workload};
 
 /// The label that names the Service of a slice.
@@ -23,10 +23,11 @@ fn selector(service: &Object) -> Option<Selector> {
 
 /// The selected Pods, except for finished and terminating ones, which never become endpoints.
 fn pods<'a>(facts: &'a Facts, service: &Object, selector: &Selector) -> Vec<&'a Object> {
-    let here = |object: &&Object| object.namespace() == service.namespace();
-    let stays = |pod: &&Object| pod.deleted().is_none() && !matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
+    let in_namespace = |object: &&Object| object.namespace() == service.namespace();
+    let is_active =
+        |pod: &&Object| pod.deleted().is_none() && !matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
     let selects = |pod: &&Object| selector.matches(&pod.labels());
-    facts.all("Pod").filter(here).filter(selects).filter(stays).collect()
+    facts.all("Pod").filter(in_namespace).filter(selects).filter(is_active).collect()
 }
 
 /// The Pods that receive the Service's traffic.
@@ -52,26 +53,27 @@ pub(super) fn selected(facts: &Facts, service: &Object) -> Option<Answer> {
 
 /// No Pod has the labels. The workload that would create one may itself be blocked.
 fn none(facts: &Facts, service: &Object, selector: &Selector) -> Answer {
-    let makers = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"];
-    let here = |object: &&Object| object.namespace() == service.namespace();
+    let workloads = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"];
+    let in_namespace = |object: &&Object| object.namespace() == service.namespace();
     let template = |object: &&Object| {
         object.at("/spec/template/metadata/labels").as_object().is_some_and(|labels| selector.matches(labels))
     };
-    let makers: Vec<&Object> = makers.iter().flat_map(|kind| facts.all(kind)).filter(here).filter(template).collect();
-    if let Some(answer) = makers.iter().find_map(|maker| workload::answer(facts, maker)) {
+    let workloads: Vec<&Object> =
+        workloads.iter().flat_map(|kind| facts.all(kind)).filter(in_namespace).filter(template).collect();
+    if let Some(answer) = workloads.iter().find_map(|owner| workload::answer(facts, owner)) {
         return answer.field(service, "spec.selector", format!("{selector} selects no Pods yet"));
     }
-    let n = crate::words::flag(service.namespace());
-    let sentence = match makers.first() {
-        Some(maker) => format!("{service} has no endpoints: {maker}, whose Pods it selects, is scaled to zero."),
+    let n = crate::text::flag(service.namespace());
+    let sentence = match workloads.first() {
+        Some(owner) => format!("{service} has no endpoints: {owner}, whose Pods it selects, is scaled to zero."),
         None => format!("{service} has no endpoints: no running Pod matches its selector ({selector})."),
     };
     let answer = Answer::new(Component::Client, "NoEndpoints", sentence);
     let answer = answer.field(service, "spec.selector", selector.to_string());
-    match makers.first() {
-        Some(maker) => {
-            let name = quoted(maker.name());
-            answer.next(format!("kubectl scale {} {name} --replicas=1{n}", maker.kind().to_lowercase()))
+    match workloads.first() {
+        Some(owner) => {
+            let name = quoted(owner.name());
+            answer.next(format!("kubectl scale {} {name} --replicas=1{n}", owner.kind().to_lowercase()))
         }
         None => nearest(facts, service, selector, answer).next(format!("kubectl get pods --show-labels{n}")),
     }
@@ -98,7 +100,7 @@ fn declared<'a>(pods: &[&'a Object]) -> impl Iterator<Item = &'a Value> {
 }
 
 /// A target port that the Pods do not declare, although they declare others. Only a hint, since declaring is optional.
-pub(super) fn odd_port(facts: &Facts, service: &Object) -> Option<String> {
+pub(super) fn undeclared_port(facts: &Facts, service: &Object) -> Option<String> {
     let pods = pods(facts, service, &selector(service)?);
     let known: BTreeSet<i64> = declared(&pods).filter_map(|port| port["containerPort"].as_i64()).collect();
     let wanted = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_i64());
@@ -128,7 +130,7 @@ pub(super) fn slices<'a>(facts: &'a Facts, service: &'a Object) -> impl Iterator
 }
 
 /// Checks that the slices list a ready Pod.
-pub(super) fn sliced(facts: &Facts, service: &Object) -> Option<Answer> {
+pub(super) fn published(facts: &Facts, service: &Object) -> Option<Answer> {
     if !facts.knows("EndpointSlice") {
         return None;
     }
@@ -138,8 +140,8 @@ pub(super) fn sliced(facts: &Facts, service: &Object) -> Option<Answer> {
         let uid = &endpoint["targetRef"]["uid"];
         endpoint["conditions"]["ready"] != false && (uid.is_null() || !facts.knows("Pod") || is_ready(uid))
     };
-    let leads = slices(facts, service).any(|slice| slice.list("/endpoints").iter().any(serves));
-    if leads {
+    let has_endpoint = slices(facts, service).any(|slice| slice.list("/endpoints").iter().any(serves));
+    if has_endpoint {
         return None;
     }
     if service.at("/spec/selector").as_object().is_none_or(serde_json::Map::is_empty) {
@@ -149,8 +151,9 @@ pub(super) fn sliced(facts: &Facts, service: &Object) -> Option<Answer> {
             answer.field(service, "spec.selector", "empty").next("give it a selector, or write its EndpointSlice"),
         );
     }
-    let silence = Leader::Controllers.silence(facts);
-    let sentence = format!("{service} has ready Pods, but the controllers have not published its endpoints{silence}.");
+    let outage_note = Leader::Controllers.outage_note(facts);
+    let sentence =
+        format!("{service} has ready Pods, but the controllers have not published its endpoints{outage_note}.");
     let answer = Answer::new(Component::Controllers, "EndpointsNotWritten", sentence);
     Some(answer.since(service.created()).field(service, "EndpointSlices", "none has an endpoint that is ready"))
 }

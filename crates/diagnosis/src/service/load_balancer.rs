@@ -2,7 +2,7 @@
 
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
-use crate::leaders::{Leader, Standing};
+use crate::leaders::{Leader, LeaderState};
 use crate::object::Object;
 
 const PENDING: &str = "LoadBalancerPending";
@@ -35,7 +35,7 @@ pub(super) fn pending(facts: &Facts, service: &Object) -> Option<Answer> {
         let next = "install that controller, or recreate the Service without spec.loadBalancerClass";
         return Some(answer.since(service.created()).field(service, "spec.loadBalancerClass", class).next(next));
     }
-    if let Standing::Silent(since) = Leader::CloudController.standing(facts) {
+    if let LeaderState::Expired(since) = Leader::CloudController.state(facts) {
         let answer = answer("the cloud-controller is not running").since(since.or(service.created()));
         return Some(answer.next("start it with `trireme up` or `docker compose up`, and read its log"));
     }

@@ -15,7 +15,7 @@ type Rule = fn(&Facts, &Object) -> Option<Answer>;
 const STEPS: [Rule; 7] = [
     load_balancer::pending,
     endpoints::selected,
-    endpoints::sliced,
+    endpoints::published,
     network_policy::blocked,
     programmed::proxies,
     programmed::names,
@@ -35,12 +35,12 @@ pub(crate) fn behind(facts: &Facts, service: &Object) -> Option<Answer> {
     if service.text("/spec/type") == "ExternalName" {
         return None;
     }
-    endpoints::selected(facts, service).or_else(|| endpoints::sliced(facts, service))
+    endpoints::selected(facts, service).or_else(|| endpoints::published(facts, service))
 }
 
 /// What could still make connections to a healthy Service fail.
 pub(crate) fn hints(facts: &Facts, service: &Object) -> Vec<String> {
-    [network_policy::hint, endpoints::odd_port, load_balancer::source_ranges]
+    [network_policy::hint, endpoints::undeclared_port, load_balancer::source_ranges]
         .iter()
         .filter_map(|hint| hint(facts, service))
         .collect()

@@ -12,7 +12,7 @@ use super::endpoints;
 use crate::answer::{Answer, Component};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::words::{flag, quoted};
+use crate::text::{flag, quoted};
 
 /// How many blocked Pods a hint lists.
 const MAX_LISTED_PODS: usize = 3;

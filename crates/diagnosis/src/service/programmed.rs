@@ -19,7 +19,7 @@ pub(super) fn proxies(facts: &Facts, service: &Object) -> Option<Answer> {
     wanted.push(service);
     let (lease, name, lag) = followers(facts, "proxy").find_map(|lease| {
         let name = lease.name().strip_prefix("trireme-proxy-")?;
-        let is_healthy = facts.find("Node", "", name).is_some_and(|node| node::silent(facts, node).is_none());
+        let is_healthy = facts.find("Node", "", name).is_some_and(|node| node::heartbeat_lost(facts, node).is_none());
         if is_healthy { Some((lease, name, lag(facts, lease, &wanted)?)) } else { None }
     })?;
     let what = format!("the rules of {service} may be missing there, or lead to Pods that are gone");
@@ -54,23 +54,31 @@ pub(super) fn names(facts: &Facts, service: &Object) -> Option<Answer> {
     Some(answer.next(format!("kubectl get pods -n {} -l k8s-app={}", DNS.0, DNS.1)))
 }
 
-fn late(component: Component, reasons: [&str; 2], who: &str, what: &str, lease: &Object, lag: Lag) -> Answer {
+fn late(
+    component: Component,
+    reasons: [&str; 2],
+    component_name: &str,
+    what: &str,
+    lease: &Object,
+    lag: Lag,
+) -> Answer {
     let [silent, behind] = reasons;
     match lag {
-        Lag::Silent(at) => {
-            let sentence = format!("The {who} has not renewed its lease{}: {what}.", crate::words::since(at));
+        Lag::Expired(at) => {
+            let sentence = format!("The {component_name} has not renewed its lease{}: {what}.", crate::text::since(at));
             let answer = Answer::new(component, silent, sentence).since(at);
             answer
                 .field(lease, "spec.renewTime", at.map(time::format).unwrap_or_default())
-                .next(format!("check that the {who} is running"))
+                .next(format!("check that the {component_name} is running"))
         }
         Lag::Behind(at) => {
-            let sentence = format!("The {who} has not applied the change made at {}: {what}.", time::format(at));
+            let sentence =
+                format!("The {component_name} has not applied the change made at {}: {what}.", time::format(at));
             let synced = lease.annotation("trireme.dev/synced-revision").to_owned();
             let answer = Answer::new(component, behind, sentence).since(Some(at));
             answer
                 .field(lease, "metadata.annotations[trireme.dev/synced-revision]", synced)
-                .next(format!("check the log of the {who}"))
+                .next(format!("check the log of the {component_name}"))
         }
     }
 }

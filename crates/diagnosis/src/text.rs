@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_shell_would_not_take_as_one_word_is_quoted() {
+    fn quotes_values_for_the_shell() {
         for (value, word) in [
             ("system:node/a-b_c.1", "system:node/a-b_c.1"),
             ("x; rm -rf y", "'x; rm -rf y'"),

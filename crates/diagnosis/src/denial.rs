@@ -1,7 +1,7 @@
 //! Identifies the component that rejected a request from the error message, whether the caller or a controller received it.
 
 use crate::answer::{Answer, Component};
-use crate::words::{between, flag, quoted};
+use crate::text::{between, flag, quoted};
 
 /// Admission messages and their reasons. The first match counts.
 const ADMISSION: [(&str, &str); 16] = [
@@ -24,27 +24,29 @@ const ADMISSION: [(&str, &str); 16] = [
 ];
 
 /// The diagnosis if the message is a rejection. `what` names the object of the request.
-pub(crate) fn answer(what: &str, words: &str) -> Option<Answer> {
-    if let Some(denied) = Denied::read(words) {
+pub(crate) fn answer(what: &str, message: &str) -> Option<Answer> {
+    if let Some(denied) = Denied::read(message) {
         return Some(denied.answer());
     }
-    if words.contains("attempting to grant RBAC permissions not currently held") {
-        let sentence = format!("{what} would grant more than its author may do: {words}");
+    if message.contains("attempting to grant RBAC permissions not currently held") {
+        let sentence = format!("{what} would grant more than its author may do: {message}");
         return Some(Answer::new(Component::Authorization, "Escalation", sentence));
     }
     // The rest is free text from the webhook or policy.
-    let own = words.split("denied ").next().unwrap_or_default();
+    let own = message.split("denied ").next().unwrap_or_default();
     if own.contains(" is invalid: ") || own.contains("strict decoding error") {
-        return Some(Answer::new(Component::Validation, "Invalid", format!("{what} is not valid: {words}")));
+        return Some(Answer::new(Component::Validation, "Invalid", format!("{what} is not valid: {message}")));
     }
-    let (_, reason) = ADMISSION.iter().find(|(mark, _)| words.contains(mark))?;
-    let who = author(reason, words).map(|who| format!("{who} refused {what}")).unwrap_or(format!("{what} was refused"));
-    Some(Answer::new(Component::Admission, *reason, format!("{who}: {}", kernel(words))))
+    let (_, reason) = ADMISSION.iter().find(|(mark, _)| message.contains(mark))?;
+    let rejecter = rejecting_rule(reason, message)
+        .map(|rejecter| format!("{rejecter} refused {what}"))
+        .unwrap_or(format!("{what} was refused"));
+    Some(Answer::new(Component::Admission, *reason, format!("{rejecter}: {}", strip_prefix(message))))
 }
 
 /// Which quota, webhook or policy it was.
-fn author(reason: &str, words: &str) -> Option<String> {
-    let named = |before, after, kind: &str| Some(format!("{kind} {}", between(words, before, after)?));
+fn rejecting_rule(reason: &str, message: &str) -> Option<String> {
+    let named = |before, after, kind: &str| Some(format!("{kind} {}", between(message, before, after)?));
     match reason {
         "ExceededQuota" => named("exceeded quota: ", ",", "ResourceQuota"),
         "FailedQuota" => named("failed quota: ", ":", "ResourceQuota"),
@@ -56,8 +58,8 @@ fn author(reason: &str, words: &str) -> Option<String> {
 }
 
 /// The message without the prefix that all rejections have.
-fn kernel(words: &str) -> &str {
-    words.split_once(" is forbidden: ").map_or(words, |(_, why)| why)
+fn strip_prefix(message: &str) -> &str {
+    message.split_once(" is forbidden: ").map_or(message, |(_, why)| why)
 }
 
 /// An authorizer's message: `User "ann" cannot get resource "pods" in API group "" in the namespace "default"`.
@@ -70,8 +72,8 @@ struct Denied<'a> {
 }
 
 impl<'a> Denied<'a> {
-    fn read(words: &'a str) -> Option<Self> {
-        let (_, rest) = words.split_once("User \"")?;
+    fn read(message: &'a str) -> Option<Self> {
+        let (_, rest) = message.split_once("User \"")?;
         let (user, rest) = rest.split_once("\" cannot ")?;
         let (verb, rest) = rest.split_once(' ')?;
         let resource = between(rest, "resource \"", "\"").or_else(|| between(rest, "path \"", "\""))?;
@@ -86,9 +88,9 @@ impl<'a> Denied<'a> {
             return Answer::new(Component::Authentication, "Anonymous", sentence)
                 .next("kubectl config view --minify: does its user have a token or a client certificate?");
         }
-        let place = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
+        let scope = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
         let full = if group.is_empty() { (*resource).to_owned() } else { format!("{resource}.{group}") };
-        let sentence = format!("No rule allows {user} to {verb} {full}{place}.");
+        let sentence = format!("No rule allows {user} to {verb} {full}{scope}.");
         // Through a cluster-wide request only a ClusterRole helps.
         let (role, binding) =
             if namespace.is_empty() { ("clusterrole", "clusterrolebinding") } else { ("role", "rolebinding") };
@@ -98,12 +100,12 @@ impl<'a> Denied<'a> {
             Some(account) => format!("--serviceaccount={}", quoted(account)),
             None => format!("--user={}", quoted(user)),
         };
-        let (asked, full) = (quoted(verb), quoted(&full));
+        let (requested, full) = (quoted(verb), quoted(&full));
         Answer::new(Component::Authorization, "Forbidden", sentence)
             .next(format!(
                 "this rule would allow it: apiGroups [\"{group}\"], resources [\"{resource}\"], verbs [\"{verb}\"]"
             ))
-            .next(format!("kubectl create {role} {name} --verb={asked} --resource={full}{n}"))
+            .next(format!("kubectl create {role} {name} --verb={requested} --resource={full}{n}"))
             .next(format!("kubectl create {binding} {name} --{role}={name} {subject}{n}"))
     }
 }
@@ -114,7 +116,7 @@ mod tests {
 
     /// Rejections by Kubernetes 1.37, as clients and controllers receive them.
     #[test]
-    fn who_refused_is_in_the_words() {
+    fn identifies_the_rejecting_component() {
         let cases = [
             (
                 r#"pods "w-x" is forbidden: exceeded quota: small, requested: pods=1, used: pods=2, limited: pods=2"#,
@@ -169,18 +171,18 @@ mod tests {
                 (Component::Validation, "Invalid", "spec.containers"),
             ),
         ];
-        for (words, (component, reason, said)) in cases {
-            let answer = answer("Pod default/p", words).unwrap();
-            assert_eq!((answer.component, answer.reason.as_str()), (component, reason), "{words}");
-            assert!(answer.sentence.contains(said), "{}", answer.sentence);
+        for (message, (component, reason, expected)) in cases {
+            let answer = answer("Pod default/p", message).unwrap();
+            assert_eq!((answer.component, answer.reason.as_str()), (component, reason), "{message}");
+            assert!(answer.sentence.contains(expected), "{}", answer.sentence);
         }
         assert_eq!(answer("x", "connection refused"), None);
     }
 
     #[test]
-    fn commands_hold_a_users_name_as_one_word() {
-        let words = r#"pods is forbidden: User "x; rm -rf y" cannot list resource "pods" in API group "" in the namespace "default""#;
-        let next = answer("pods", words).unwrap().next;
+    fn user_names_are_quoted_in_commands() {
+        let message = r#"pods is forbidden: User "x; rm -rf y" cannot list resource "pods" in API group "" in the namespace "default""#;
+        let next = answer("pods", message).unwrap().next;
         assert!(next.iter().any(|step| step.ends_with(" --user='x; rm -rf y' -n default")), "{next:?}");
     }
 }
