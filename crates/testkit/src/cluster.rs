@@ -42,7 +42,7 @@ impl Options {
 /// A running instance; taken down when dropped.
 #[derive(Debug)]
 pub struct Cluster {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     options: Options,
 }
 
@@ -62,7 +62,7 @@ impl Cluster {
     /// # Errors
     /// The temporary directory cannot be created.
     pub fn new(options: Options) -> anyhow::Result<Self> {
-        Ok(Self { folder: tempfile::tempdir()?, options })
+        Ok(Self { directory: tempfile::tempdir()?, options })
     }
 
     /// Runs `trireme up` again, to start any stopped processes.
@@ -87,11 +87,11 @@ impl Cluster {
         command.args(arguments);
         command.envs(self.options.environment.iter().map(|(k, v)| (k, v)));
         let output = command.output().context("trireme up")?;
-        let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         if !output.status.success() {
-            bail!("trireme up: {}: {said}", output.status);
+            bail!("trireme up: {}: {printed}", output.status);
         }
-        Ok(said)
+        Ok(printed)
     }
 
     /// Runs `trireme down`.
@@ -109,7 +109,7 @@ impl Cluster {
     /// The state directory.
     #[must_use]
     pub fn state(&self) -> PathBuf {
-        self.folder.path().join("state")
+        self.directory.path().join("state")
     }
 
     /// The administrator's kubeconfig.
@@ -147,7 +147,7 @@ impl Cluster {
     /// A kubectl command for the test to start.
     #[must_use]
     pub fn kubectl_command(&self, arguments: &[&str]) -> Command {
-        kubectl::command(&self.kubeconfig(), self.folder.path(), arguments)
+        kubectl::command(&self.kubeconfig(), self.directory.path(), arguments)
     }
 
     /// Runs `kubectl apply -f -` on a manifest.
@@ -208,7 +208,7 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    #[allow(clippy::print_stderr, reason = "there is nobody left to hand an error to")]
+    #[allow(clippy::print_stderr, reason = "`drop` cannot return an error")]
     fn drop(&mut self) {
         // Do not panic, so that a failure of `down` does not hide the test's own failure.
         if let Err(error) = self.stop() {
@@ -224,10 +224,10 @@ impl Drop for Cluster {
 pub fn program() -> anyhow::Result<PathBuf> {
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target"), PathBuf::from);
-    let folders = std::env::var_os("TRIREME_BIN").map(PathBuf::from).into_iter();
-    folders
+    let directories = std::env::var_os("TRIREME_BIN").map(PathBuf::from).into_iter();
+    directories
         .chain([target.join("release"), target.join("debug")])
-        .map(|folder| folder.join("trireme"))
+        .map(|directory| directory.join("trireme"))
         .find(|program| program.exists())
-        .context("no trireme program: run `cargo xtask build`")
+        .context("the trireme binary was not found: run `cargo xtask build`")
 }

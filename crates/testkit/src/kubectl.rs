@@ -45,9 +45,11 @@ impl Output {
 
 /// Where kubectl is: `$KUBECTL`, else the one `cargo xtask setup` installed, else the one in PATH.
 pub(crate) fn program() -> PathBuf {
-    let ours = installed("bin/kubectl");
-    std::env::var_os("KUBECTL")
-        .map_or_else(|| if ours.exists() { ours } else { PathBuf::from("kubectl") }, PathBuf::from)
+    let installed_binary = installed("bin/kubectl");
+    std::env::var_os("KUBECTL").map_or_else(
+        || if installed_binary.exists() { installed_binary } else { PathBuf::from("kubectl") },
+        PathBuf::from,
+    )
 }
 
 /// Prepares `kubectl ARGUMENTS`; its caches go to `home`.

@@ -99,16 +99,16 @@ impl Namespace {
         })
     }
 
-    /// Responds to every TCP connection to `port` with the result of `answer` for the client's address.
+    /// Responds to every TCP connection to `port` with the result of `respond` for the client's address.
     ///
     /// # Errors
     /// The port is in use.
-    pub fn serve(&self, port: u16, answer: impl Fn(SocketAddr) -> String + Send + 'static) -> std::io::Result<()> {
+    pub fn serve(&self, port: u16, respond: impl Fn(SocketAddr) -> String + Send + 'static) -> std::io::Result<()> {
         let listener = self.run(move || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)))?;
         std::thread::spawn(move || {
             while let Ok((mut stream, peer)) = listener.accept() {
                 // The client may have disconnected.
-                let _ = stream.write_all(answer(peer).as_bytes());
+                let _ = stream.write_all(respond(peer).as_bytes());
             }
         });
         Ok(())
@@ -129,22 +129,22 @@ impl Namespace {
     /// The witness cannot be reached.
     pub fn is_ignored_by(&self, address: Ipv4Addr, port: u16, (witness, at): (Ipv4Addr, u16)) -> std::io::Result<bool> {
         self.block_on(move || async move {
-            let mut asked = pin!(tokio::net::TcpStream::connect((address, port)));
-            let mut silent = false;
+            let mut connecting = pin!(tokio::net::TcpStream::connect((address, port)));
+            let mut unanswered = false;
             // The first poll sends. Each response from the witness lets the kernel report what has arrived in the
             // meantime.
             for _ in 0..4 {
-                silent = poll_fn(|context| Poll::Ready(asked.as_mut().poll(context).is_pending())).await;
-                if !silent {
+                unanswered = poll_fn(|context| Poll::Ready(connecting.as_mut().poll(context).is_pending())).await;
+                if !unanswered {
                     break;
                 }
-                let answer = async {
+                let response = async {
                     let mut witness = tokio::net::TcpStream::connect((witness, at)).await?;
                     tokio::io::copy(&mut witness, &mut tokio::io::sink()).await
                 };
-                tokio::time::timeout(TIMEOUT, answer).await??;
+                tokio::time::timeout(TIMEOUT, response).await??;
             }
-            Ok(silent)
+            Ok(unanswered)
         })
     }
 
@@ -179,9 +179,9 @@ impl Drop for Namespace {
 pub fn ask(address: Ipv4Addr, port: u16) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, port)), TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 fn ip(arguments: &[&str]) -> anyhow::Result<String> {

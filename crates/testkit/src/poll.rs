@@ -14,38 +14,38 @@ const INTERVAL: Duration = Duration::from_millis(50);
 /// The polling interval for cheap checks.
 const SHORT_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Polls `look` until it succeeds, for at most `patience`. An `Err` from `look` explains why it has not yet.
+/// Polls `check` until it succeeds, for at most `timeout`. An `Err` from `check` explains why it has not yet.
 ///
 /// # Errors
 /// The last error, once the deadline has passed.
-pub fn until<T>(what: &str, patience: Duration, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + patience;
+pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let deadline = Instant::now() + timeout;
     loop {
-        match look() {
+        match check() {
             Ok(found) => return Ok(found),
             Err(reason) if Instant::now() >= deadline => {
-                bail!("{what}: not within {} s: {reason:#}", patience.as_secs_f64())
+                bail!("{what}: not within {} s: {reason:#}", timeout.as_secs_f64())
             }
             Err(_) => std::thread::sleep(INTERVAL),
         }
     }
 }
 
-/// Polls `look` asynchronously until it returns a value, for at most `patience`.
+/// Polls `check` asynchronously until it returns a value, for at most `timeout`.
 ///
 /// # Errors
 /// The deadline has passed.
-pub async fn found<T, F>(what: &str, patience: Duration, mut look: impl FnMut() -> F) -> anyhow::Result<T>
+pub async fn found<T, F>(what: &str, timeout: Duration, mut check: impl FnMut() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = Option<T>>,
 {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = check().await {
             return Ok(found);
         }
         if Instant::now() >= deadline {
-            bail!("{what}: not within {} s", patience.as_secs_f64());
+            bail!("{what}: not within {} s", timeout.as_secs_f64());
         }
         tokio::time::sleep(SHORT_INTERVAL).await;
     }
@@ -55,8 +55,8 @@ where
 ///
 /// # Errors
 /// The deadline has passed.
-pub async fn holds(what: &str, mut so: impl FnMut() -> bool) -> anyhow::Result<()> {
-    found(what, TIMEOUT, || std::future::ready(so().then_some(()))).await
+pub async fn holds(what: &str, mut condition: impl FnMut() -> bool) -> anyhow::Result<()> {
+    found(what, TIMEOUT, || std::future::ready(condition().then_some(()))).await
 }
 
 #[cfg(test)]
@@ -64,11 +64,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_that_comes_is_found_and_one_that_does_not_is_told_with_its_last_reason() {
-        let mut looks = 0;
+    fn returns_the_value_or_the_last_error() {
+        let mut attempts = 0;
         let found = until("three", TIMEOUT, || {
-            looks += 1;
-            if looks == 3 { Ok(looks) } else { bail!("only {looks}") }
+            attempts += 1;
+            if attempts == 3 { Ok(attempts) } else { bail!("only {attempts}") }
         });
         assert_eq!(found.ok(), Some(3));
         let never = until::<()>("never", Duration::ZERO, || bail!("it is not")).map_err(|error| error.to_string());
@@ -76,11 +76,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn inside_a_runtime_too() {
-        let mut looks = 0;
+    async fn polls_asynchronously() {
+        let mut attempts = 0;
         let came = holds("three", || {
-            looks += 1;
-            looks == 3
+            attempts += 1;
+            attempts == 3
         });
         assert!(came.await.is_ok());
         let never = found::<(), _>("never", Duration::ZERO, || async { None }).await;

@@ -19,13 +19,13 @@ static HELD: Mutex<Vec<File>> = Mutex::new(Vec::new());
 /// # Errors
 /// No port is free, or the lock directory cannot be written.
 pub fn reserve() -> anyhow::Result<u16> {
-    let folder = std::env::temp_dir().join("trireme-test-ports");
-    fs::create_dir_all(&folder)?;
+    let directory = std::env::temp_dir().join("trireme-test-ports");
+    fs::create_dir_all(&directory)?;
     let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
     let start = u16::try_from(std::process::id() % u32::from(COUNT))?;
     for step in 0..COUNT {
         let port = FIRST + (start + step) % COUNT;
-        let lock = File::options().create(true).append(true).open(folder.join(port.to_string()))?;
+        let lock = File::options().create(true).append(true).open(directory.join(port.to_string()))?;
         if lock.try_lock().is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok() {
             held.push(lock);
             return Ok(port);
