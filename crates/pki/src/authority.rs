@@ -11,12 +11,12 @@ use x509_parser::prelude::{AttributeTypeAndValue, X509Certificate, X509Name};
 
 use crate::{
     AuthorityName, Error, Identity, Usage,
-    files::{self, Secrecy},
+    files::{self, Visibility},
     keys,
 };
 
-const AUTHORITY_LIFE: Duration = Duration::days(3650);
-const IDENTITY_LIFE: Duration = Duration::days(365);
+const CA_VALIDITY: Duration = Duration::days(3650);
+const CERTIFICATE_VALIDITY: Duration = Duration::days(365);
 /// A certificate that expires sooner than this is reissued.
 const RENEW_BEFORE: Duration = Duration::days(30);
 /// How far a certificate is backdated, to allow for clock skew.
@@ -46,7 +46,7 @@ impl Authority {
             Some(pem) => pem,
             None => {
                 let pem = self_sign(name, &key)?;
-                files::write(&crt, pem.as_bytes(), Secrecy::Public)?;
+                files::write(&crt, pem.as_bytes(), Visibility::Public)?;
                 pem
             }
         };
@@ -94,14 +94,14 @@ impl Authority {
         let key = key(&key_file)?;
         if had_key
             && let Some(pem) = files::read(&crt)?
-            && is_good(&crt, &pem, &self.certificate, identity)?
+            && is_reusable(&crt, &pem, &self.certificate, identity)?
         {
             return Ok(());
         }
         let signed = params(identity)?
             .signed_by(&key, &self.issuer)
             .map_err(|e| Error::certificate(&identity.common_name, e))?;
-        files::write(&crt, signed.pem().as_bytes(), Secrecy::Public)
+        files::write(&crt, signed.pem().as_bytes(), Visibility::Public)
     }
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn key(path: &Path) -> Result<KeyPair, Error> {
         return keys::read(&pem).map_err(|e| Error::certificate(&name, e));
     }
     let key = KeyPair::generate().map_err(|e| Error::certificate(&name, e))?;
-    files::write(path, key.serialize_pem().as_bytes(), Secrecy::Secret)?;
+    files::write(path, key.serialize_pem().as_bytes(), Visibility::Secret)?;
     Ok(key)
 }
 
@@ -127,7 +127,7 @@ fn self_sign(name: AuthorityName, key: &KeyPair) -> Result<String, Error> {
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
     let now = OffsetDateTime::now_utc();
     params.not_before = now - CLOCK_SKEW;
-    params.not_after = now + AUTHORITY_LIFE;
+    params.not_after = now + CA_VALIDITY;
     let signed = params.self_signed(key).map_err(|e| Error::certificate(name.common_name(), e))?;
     Ok(signed.pem())
 }
@@ -155,11 +155,11 @@ fn params(identity: &Identity) -> Result<CertificateParams, Error> {
     params.use_authority_key_identifier_extension = true;
     let now = OffsetDateTime::now_utc();
     params.not_before = now - CLOCK_SKEW;
-    params.not_after = now + IDENTITY_LIFE;
+    params.not_after = now + CERTIFICATE_VALIDITY;
     Ok(params)
 }
 
-fn is_good(path: &Path, pem: &str, authority: &str, identity: &Identity) -> Result<bool, Error> {
+fn is_reusable(path: &Path, pem: &str, authority: &str, identity: &Identity) -> Result<bool, Error> {
     let unreadable = |reason: String| Error::Unreadable { path: path.to_owned(), reason };
     let block = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|e| unreadable(e.to_string()))?.1;
     let ca_block = x509_parser::pem::parse_x509_pem(authority.as_bytes()).map_err(|e| unreadable(e.to_string()))?.1;
@@ -176,13 +176,13 @@ fn is_good(path: &Path, pem: &str, authority: &str, identity: &Identity) -> Resu
         .unwrap_or_default();
     Ok(lasts
         && signed
-        && is_of(certificate.subject(), identity)
-        && is_for(&certificate, identity.usage)
+        && has_subject(certificate.subject(), identity)
+        && has_usage(&certificate, identity.usage)
         && identity.addresses.iter().all(|a| named.contains(a)))
 }
 
 /// Whether the subject has exactly the identity's name and group.
-fn is_of(subject: &X509Name<'_>, identity: &Identity) -> bool {
+fn has_subject(subject: &X509Name<'_>, identity: &Identity) -> bool {
     let names = texts(subject.iter_common_name().collect());
     let groups = texts(subject.iter_organization().collect());
     names == Some(vec![identity.common_name.clone()]) && groups == Some(identity.organization.iter().cloned().collect())
@@ -194,7 +194,7 @@ pub(crate) fn texts(attributes: Vec<&AttributeTypeAndValue<'_>>) -> Option<Vec<S
 }
 
 /// Whether the certificate has exactly the wanted usage.
-fn is_for(certificate: &X509Certificate<'_>, usage: Usage) -> bool {
+fn has_usage(certificate: &X509Certificate<'_>, usage: Usage) -> bool {
     let Ok(Some(allowed)) = certificate.extended_key_usage() else { return false };
     let allowed = allowed.value;
     let (client, server) = match usage {

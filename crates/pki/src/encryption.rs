@@ -7,7 +7,7 @@ use rand::RngCore as _;
 
 use crate::{
     Error,
-    files::{self, Secrecy},
+    files::{self, Visibility},
 };
 
 /// Writes an `EncryptionConfiguration` with a new AES-256-GCM key named `key1`, unless the file exists.
@@ -27,5 +27,5 @@ pub(crate) fn ensure(path: &Path) -> Result<(), Error> {
          \x20 - aesgcm:\n      keys:\n      - name: key1\n        secret: {secret}\n\
          \x20 - identity: {{}}\n"
     );
-    files::write(path, text.as_bytes(), Secrecy::Secret)
+    files::write(path, text.as_bytes(), Visibility::Secret)
 }

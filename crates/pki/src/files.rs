@@ -11,7 +11,7 @@ use crate::Error;
 
 /// Who may read a file.
 #[derive(Clone, Copy)]
-pub(crate) enum Secrecy {
+pub(crate) enum Visibility {
     /// Mode 0644.
     Public,
     /// Mode 0600.
@@ -19,10 +19,10 @@ pub(crate) enum Secrecy {
 }
 
 /// Writes `content` beside `path`, syncs it, and renames it over `path`.
-pub(crate) fn write(path: &Path, content: &[u8], secrecy: Secrecy) -> Result<(), Error> {
-    let mode = match secrecy {
-        Secrecy::Public => 0o644,
-        Secrecy::Secret => 0o600,
+pub(crate) fn write(path: &Path, content: &[u8], visibility: Visibility) -> Result<(), Error> {
+    let mode = match visibility {
+        Visibility::Public => 0o644,
+        Visibility::Secret => 0o600,
     };
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{}", std::process::id()));
@@ -33,7 +33,9 @@ pub(crate) fn write(path: &Path, content: &[u8], secrecy: Secrecy) -> Result<(),
         file.sync_all()?;
         fs::rename(&temporary, path)?;
         // A key lost in a power failure would be regenerated, and the data that it encrypted would be unreadable.
-        path.parent().filter(|folder| !folder.as_os_str().is_empty()).map_or(Ok(()), |f| fs::File::open(f)?.sync_all())
+        path.parent()
+            .filter(|directory| !directory.as_os_str().is_empty())
+            .map_or(Ok(()), |f| fs::File::open(f)?.sync_all())
     };
     write().map_err(|e| Error::file(path, e))
 }

@@ -90,7 +90,7 @@ mod tests {
 
     /// kubeadm's `ca.key` is PKCS#1.
     #[test]
-    fn an_authority_of_kubeadm_signs() {
+    fn a_kubeadm_ca_can_sign() {
         let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
         let authority = Authority::load(&files.join("rsa.crt"), &files.join("rsa.key")).unwrap();
         let dir = tempfile::tempdir().unwrap();

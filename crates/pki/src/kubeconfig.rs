@@ -6,7 +6,7 @@ use base64::Engine as _;
 
 use crate::{
     Error,
-    files::{self, Secrecy},
+    files::{self, Visibility},
 };
 
 /// The credentials of a kubeconfig's user.
@@ -56,7 +56,7 @@ impl Kubeconfig {
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), Error> {
-        files::write(path, self.to_string().as_bytes(), Secrecy::Secret)
+        files::write(path, self.to_string().as_bytes(), Visibility::Secret)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{
     Authority, AuthorityName, Error, Identity,
     authority::key,
     encryption,
-    files::{self, Secrecy},
+    files::{self, Visibility},
 };
 
 /// A certificate and its key, PEM files.
@@ -46,7 +46,7 @@ impl Pki {
             [Authority::open(&dir, cluster)?, Authority::open(&dir, store)?, Authority::open(&dir, front_proxy)?];
         let pki = Self { dir, authorities };
         let signing = key(&pki.service_account_key())?;
-        files::write(&pki.service_account_public_key(), signing.public_key_pem().as_bytes(), Secrecy::Public)?;
+        files::write(&pki.service_account_public_key(), signing.public_key_pem().as_bytes(), Visibility::Public)?;
         encryption::ensure(&pki.encryption_config())?;
         pki.ensure_admin_token()?;
         Ok(pki)
@@ -127,7 +127,7 @@ impl Pki {
             return Ok(());
         }
         let token = random_secret();
-        files::write(&path, format!("{token},admin,admin,\"system:masters\"\n").as_bytes(), Secrecy::Secret)
+        files::write(&path, format!("{token},admin,admin,\"system:masters\"\n").as_bytes(), Visibility::Secret)
     }
 
     /// The file with the password of the bundled PostgreSQL, generated if it is missing.
@@ -137,7 +137,7 @@ impl Pki {
     pub fn database_password(&self) -> Result<PathBuf, Error> {
         let path = self.dir.join("database-password");
         if !path.exists() {
-            files::write(&path, random_secret().as_bytes(), Secrecy::Secret)?;
+            files::write(&path, random_secret().as_bytes(), Visibility::Secret)?;
         }
         Ok(path)
     }
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_opening_keeps_everything() {
+    fn reopening_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let read = |f: &str| fs::read(dir.path().join(f)).unwrap();
         let member = Identity::store_member("s1", &["10.0.0.1".into()]);

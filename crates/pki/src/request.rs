@@ -17,7 +17,7 @@ use crate::authority::{CLOCK_SKEW, texts};
 use crate::{Authority, Error, Usage};
 
 /// A certificate with a shorter lifetime is backdated without expiring earlier.
-const SHORT: Duration = Duration::from_secs(8 * 3600);
+const SHORT_VALIDITY: Duration = Duration::from_secs(8 * 3600);
 
 /// A request whose signature has been verified.
 #[derive(Debug, Clone)]
@@ -60,7 +60,7 @@ pub struct Terms {
     pub lasts: Duration,
 }
 
-fn wrong(why: impl Display) -> Error {
+fn request_error(why: impl Display) -> Error {
     Error::Request(why.to_string())
 }
 
@@ -70,14 +70,14 @@ impl Request {
     /// # Errors
     /// The request is malformed, its signature does not match its key, or its subject cannot be decoded.
     pub fn parse(pem: &[u8]) -> Result<Self, Error> {
-        let (_, block) = x509_parser::pem::parse_x509_pem(pem).map_err(wrong)?;
+        let (_, block) = x509_parser::pem::parse_x509_pem(pem).map_err(request_error)?;
         if block.label != "CERTIFICATE REQUEST" {
-            return Err(wrong("PEM block type must be CERTIFICATE REQUEST"));
+            return Err(request_error("PEM block type must be CERTIFICATE REQUEST"));
         }
-        let (_, request) = X509CertificationRequest::from_der(&block.contents).map_err(wrong)?;
-        request.verify_signature().map_err(wrong)?;
+        let (_, request) = X509CertificationRequest::from_der(&block.contents).map_err(request_error)?;
+        request.verify_signature().map_err(request_error)?;
         let info = &request.certification_request_info;
-        let read = |attributes| texts(attributes).ok_or_else(|| wrong("its subject cannot be read"));
+        let read = |attributes| texts(attributes).ok_or_else(|| request_error("its subject cannot be read"));
         let names = request.requested_extensions().into_iter().flatten().filter_map(|extension| match extension {
             ParsedExtension::SubjectAlternativeName(names) => Some(&names.general_names),
             _ => None,
@@ -125,18 +125,18 @@ impl Authority {
     /// # Errors
     /// The CA's certificate has expired, or its key type cannot sign.
     pub fn sign(&self, request: &Request, terms: &Terms) -> Result<String, Error> {
-        let (_, block) = x509_parser::pem::parse_x509_pem(self.certificate().as_bytes()).map_err(wrong)?;
-        let own = block.parse_x509().map_err(wrong)?;
+        let (_, block) = x509_parser::pem::parse_x509_pem(self.certificate().as_bytes()).map_err(request_error)?;
+        let own = block.parse_x509().map_err(request_error)?;
         let now = OffsetDateTime::now_utc().truncate_to_second();
         let begin = now - CLOCK_SKEW;
-        let end = if terms.lasts < SHORT { now } else { begin } + terms.lasts;
+        let end = if terms.lasts < SHORT_VALIDITY { now } else { begin } + terms.lasts;
         let end = end.min(own.validity().not_after.to_datetime());
         if end <= now {
-            return Err(wrong("the authority's certificate has ended"));
+            return Err(request_error("the CA certificate has expired"));
         }
         let algorithm = algorithm(self.key())?;
         let content = content(request, terms, &own, &algorithm, [begin, end]);
-        let signature = self.key().sign(&content).map_err(wrong)?;
+        let signature = self.key().sign(&content).map_err(request_error)?;
         let certificate = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
                 writer.next().write_der(&content);
@@ -159,7 +159,7 @@ fn algorithm(key: &KeyPair) -> Result<Vec<u8>, Error> {
     let (_, id, has_null) = known
         .into_iter()
         .find(|(algorithm, ..)| *algorithm == key.algorithm())
-        .ok_or_else(|| wrong("the authority's key is of a kind that is not known"))?;
+        .ok_or_else(|| request_error("the CA key has an unsupported type"))?;
     Ok(yasna::construct_der(|writer| {
         writer.write_sequence(|writer| {
             writer.next().write_oid(&ObjectIdentifier::from_slice(id));
@@ -303,7 +303,7 @@ GQ==
 ";
 
     #[test]
-    fn a_request_is_answered_as_it_was_asked() {
+    fn the_certificate_matches_the_request() {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::open(dir.path(), AuthorityName::Cluster).unwrap();
         let request = Request::parse(REQUEST.as_bytes()).unwrap();
@@ -341,7 +341,7 @@ GQ==
     }
 
     #[test]
-    fn a_certificate_does_not_outlive_its_authority() {
+    fn a_certificate_does_not_outlive_its_ca() {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::open(dir.path(), AuthorityName::Cluster).unwrap();
         let request = Request::parse(REQUEST.as_bytes()).unwrap();
@@ -358,7 +358,7 @@ GQ==
     }
 
     #[test]
-    fn who_has_not_the_key_gets_nothing() {
+    fn a_forged_request_is_rejected() {
         let (_, block) = x509_parser::pem::parse_x509_pem(REQUEST.as_bytes()).unwrap();
         let at = block.contents.windows(4).position(|bytes| bytes == b"jane").unwrap();
         let mut forged = block.contents;
