@@ -10,9 +10,9 @@ use std::str::FromStr;
 pub fn parse(text: &str) -> Option<(IpAddr, u8)> {
     let (address, bits) = text.split_once('/')?;
     let address: IpAddr = address.parse().ok()?;
-    let most = if address.is_ipv4() { 32 } else { 128 };
+    let max_bits = if address.is_ipv4() { 32 } else { 128 };
     let well_formed = bits.bytes().all(|b| b.is_ascii_digit()) && (bits == "0" || !bits.starts_with('0'));
-    let bits: u8 = bits.parse().ok().filter(|bits| well_formed && *bits <= most)?;
+    let bits: u8 = bits.parse().ok().filter(|bits| well_formed && *bits <= max_bits)?;
     Some((address, bits))
 }
 
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bits_after_the_prefix_do_not_count() {
+    fn host_bits_are_masked() {
         for (text, first, last) in [
             ("10.1.2.3/8", "10.0.0.0", "10.255.255.255"),
             ("0.0.0.0/0", "0.0.0.0", "255.255.255.255"),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_range() {
+    fn rejects_invalid_cidrs() {
         for bad in ["10.0.0.0", "10.0.0.0/33", "10.0.0.0/08", "10.0.0.0/+8", "10.0.0.0/", "x/8"] {
             assert!(parse(bad).is_none(), "{bad}");
         }

@@ -25,11 +25,12 @@ pub fn set(object: &mut Value, ty: &str, holds: bool, reason: &str, message: &st
         Some(known) if known["status"] == status => known["lastTransitionTime"].clone(),
         _ => now.into(),
     };
-    let said = json!({"type": ty, "status": status, "lastTransitionTime": since, "reason": reason, "message": message});
+    let entry =
+        json!({"type": ty, "status": status, "lastTransitionTime": since, "reason": reason, "message": message});
     let mut conditions = all(object).to_vec();
     match conditions.iter_mut().find(|condition| condition["type"] == ty) {
-        Some(known) => *known = said,
-        None => conditions.push(said),
+        Some(known) => *known = entry,
+        None => conditions.push(entry),
     }
     tree::set(object, &["status", "conditions"], conditions);
 }

@@ -9,9 +9,9 @@ use std::ops::Range;
 /// How many lines are shown around a change.
 const CONTEXT: usize = 3;
 /// In texts of at least this many lines, a line that makes up more than 1% of them cannot start a run.
-const LONG: usize = 200;
+const POPULAR_LINE_THRESHOLD: usize = 200;
 /// Longer texts are reported as one change, from the first differing line to the last.
-const LONGEST: usize = 3_000;
+const MAX_LINES: usize = 3_000;
 
 /// A run of lines that both texts have.
 struct Run {
@@ -52,7 +52,7 @@ impl<'a> Texts<'a> {
         for (at, line) in new.iter().enumerate() {
             places.entry(*line).or_default().push(at);
         }
-        if new.len() >= LONG {
+        if new.len() >= POPULAR_LINE_THRESHOLD {
             places.retain(|_, places| places.len() <= new.len() / 100 + 1);
         }
         Self { old: old.lines().collect(), new, places }
@@ -61,7 +61,7 @@ impl<'a> Texts<'a> {
     fn changes(&self) -> Vec<Change> {
         let (all_old, all_new) = (0..self.old.len(), 0..self.new.len());
         let mut runs = Vec::new();
-        if self.old.len().max(self.new.len()) <= LONGEST {
+        if self.old.len().max(self.new.len()) <= MAX_LINES {
             self.runs(all_old, all_new, &mut runs);
         } else {
             self.ends(&mut runs);
@@ -141,21 +141,21 @@ impl<'a> Texts<'a> {
         let old = first.old.start - before..last.old.end + behind;
         let new = first.new.start - before..last.new.end + behind;
         out.push_str(&format!("@@ -{} +{} @@\n", place(&old), place(&new)));
-        let mut say = |sign: char, lines: &[&str]| {
+        let mut emit = |sign: char, lines: &[&str]| {
             for line in lines {
                 out.push(sign);
                 out.push_str(line);
                 out.push('\n');
             }
         };
-        let mut told = old.start;
+        let mut emitted = old.start;
         for change in changes {
-            say(' ', &self.old[told..change.old.start]);
-            say('-', &self.old[change.old.clone()]);
-            say('+', &self.new[change.new.clone()]);
-            told = change.old.end;
+            emit(' ', &self.old[emitted..change.old.start]);
+            emit('-', &self.old[change.old.clone()]);
+            emit('+', &self.new[change.new.clone()]);
+            emitted = change.old.end;
         }
-        say(' ', &self.old[told..old.end]);
+        emit(' ', &self.old[emitted..old.end]);
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
     /// The expected output is from Python's `difflib.unified_diff`.
     #[test]
     fn hunks_are_those_of_difflib() {
-        for (old, new, told) in [
+        for (old, new, emitted) in [
             ("a b c", "a b c", ""),
             ("a", "b", "@@ -1 +1 @@ -a +b"),
             ("a b", "a x b", "@@ -1,2 +1,3 @@ _a +x _b"),
@@ -193,14 +193,14 @@ mod tests {
                 .lines()
                 .map(|line| line.strip_prefix(' ').map_or(line.to_owned(), |rest| format!("_{rest}")))
                 .collect();
-            assert_eq!(shown.join(" "), told, "{old} and {new}");
+            assert_eq!(shown.join(" "), emitted, "{old} and {new}");
         }
     }
 
     #[test]
     fn long_texts_are_compared_in_bounded_time() {
         let text = |changed: usize| -> String {
-            (0..LONGEST + 1).map(|at| if at == changed { "x\n" } else { "same\n" }).collect()
+            (0..MAX_LINES + 1).map(|at| if at == changed { "x\n" } else { "same\n" }).collect()
         };
         assert!(unified(&text(5), &text(9)).starts_with("@@ -3,11 +3,11 @@\n same\n"));
     }

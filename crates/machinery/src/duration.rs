@@ -9,7 +9,7 @@ const SECOND: u64 = 1_000_000_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 /// The largest magnitude of a negative duration, in nanoseconds.
-const MOST: u64 = 1 << 63;
+const MAX_MAGNITUDE: u64 = 1 << 63;
 
 /// Parses a duration into nanoseconds, as Go does.
 pub fn parse(text: &str) -> Result<i64, Error> {
@@ -50,7 +50,7 @@ pub fn parse(text: &str) -> Result<i64, Error> {
             .checked_mul(unit)
             .and_then(|nanoseconds| nanoseconds.checked_add(part_of(fraction, unit)))
             .and_then(|nanoseconds| nanoseconds.checked_add(total))
-            .filter(|nanoseconds| *nanoseconds <= MOST)
+            .filter(|nanoseconds| *nanoseconds <= MAX_MAGNITUDE)
             .ok_or_else(invalid)?;
         rest = after;
     }
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_told_like_go_tells_it() {
+    fn errors_match_go() {
         let error = |text: &str| canonical(text).unwrap_err().to_string();
         for text in ["", "x", ".s", "-", "9223372036854775808ns", "3000000h"] {
             assert_eq!(error(text), format!("time: invalid duration {text:?}"));

@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_in_upstreams_words() {
+    fn messages_match_upstream() {
         let path = Path::new("spec").child("type");
         assert_eq!(required(&path, "").to_string(), "spec.type: Required value");
         assert_eq!(
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn several_errors_stand_in_brackets_and_equal_ones_once() {
+    fn several_errors_are_bracketed_and_deduplicated() {
         let a = required(&Path::new("a"), "");
         let b = forbidden(&Path::new("b"), "no");
         assert_eq!(aggregate(&[a.clone(), a.clone()]), "a: Required value");

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn json_escapes_what_html_minds() {
+    fn json_escapes_html_characters() {
         assert_eq!(json(&serde_json::json!({"a": "<&>"})), "{\"a\":\"\\u003c\\u0026\\u003e\"}");
     }
 }

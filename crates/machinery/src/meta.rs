@@ -289,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metadata_is_read_where_it_is_and_empty_where_not() {
+    fn missing_metadata_reads_as_empty() {
         let object = json!({
             "apiVersion": "apps/v1", "kind": "ReplicaSet",
             "metadata": {"name": "a", "resourceVersion": "12", "labels": {"x": "y"}, "finalizers": ["f"],
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn writers_leave_nothing_empty_behind() {
+    fn writers_remove_empty_fields() {
         let mut object = json!({});
         set_name(&mut object, "a");
         set_revision(&mut object, 5);

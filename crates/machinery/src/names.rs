@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn qualified_names_tell_which_part_is_wrong() {
+    fn qualified_name_errors_name_the_invalid_part() {
         for good in ["a", "A_b.c", "example.com/x", "1/2"] {
             assert!(is_qualified_name(good).is_empty(), "{good}");
         }

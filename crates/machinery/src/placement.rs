@@ -110,7 +110,7 @@ impl NodeTerm {
         term
     }
 
-    /// Whether the node is one that the term means.
+    /// Whether the term matches the node.
     #[must_use]
     pub fn matches(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
         !self.matches_nothing
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_term_means_the_nodes_of_which_all_of_it_is_true() {
+    fn a_term_matches_if_all_requirements_do() {
         assert!(matches(&[("disk", "In", &["hdd", "ssd"])], &[("metadata.name", "In", &["n1"])]));
         assert!(!matches(&[("disk", "NotIn", &["ssd"])], &[]));
         assert!(matches(&[("gpu", "DoesNotExist", &[]), ("gpu", "NotIn", &["a"])], &[]));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_or_unreadable_term_means_no_node() {
+    fn an_empty_or_invalid_term_matches_no_node() {
         assert!(!matches(&[], &[]));
         assert!(!matches(&[("disk", "In", &[])], &[]));
         assert!(!matches(&[("cpus", "Gt", &["four"])], &[]));

@@ -129,7 +129,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn initialising_counts_if_it_is_more() {
+    fn init_containers_count_if_they_request_more() {
         let cpu = |amount: &str| json!({"resources": {"requests": {"cpu": amount}}});
         let mut sidecar = cpu("100m");
         sidecar["restartPolicy"] = json!("Always");
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_is_resized_takes_the_more_of_both() {
+    fn a_resizing_pod_counts_the_larger_amount() {
         let cpu = |amount: &str| json!({"requests": {"cpu": amount}});
         let pod = |wanted: &str, has: &str, conditions: Value| {
             json!({

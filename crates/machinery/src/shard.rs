@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn every_place_is_in_exactly_one_shard_and_names_spread() {
+    fn every_key_is_in_exactly_one_shard_and_names_spread() {
         let ranges: Vec<Range> = (0..64).map(|shard| Range::of(shard, 64).unwrap()).collect();
         let mut keys = [0; 64];
         for n in 0..6400 {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_decides_is_the_namespace_then_the_uid() {
+    fn the_shard_key_is_the_namespace_or_the_uid() {
         let resource = |group: &str, plural: &str| GroupResource::new(group, plural);
         let pod = json!({"metadata": {"name": "p", "namespace": "a", "uid": "u"}});
         assert_eq!(place(&resource("", "pods"), &pod), "a");

@@ -212,7 +212,7 @@ mod tests {
 
     // The expected values are from Go's `time.Parse`.
     #[test]
-    fn what_go_takes_is_taken() {
+    fn accepts_what_go_accepts() {
         let same = |text: &str| canonical(text).unwrap();
         assert_eq!(same("2026-01-02T03:04:05.678+02:00"), "2026-01-02T01:04:05Z");
         assert_eq!(same("2026-01-02T3:04:05Z"), "2026-01-02T03:04:05Z");

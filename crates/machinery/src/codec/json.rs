@@ -11,11 +11,11 @@ use crate::go::quote_byte;
 /// The maximum number of duplicate keys to report.
 const MAX_DUPLICATES: usize = 100;
 /// Limits the work spent on formatting their paths, since a key may repeat many times under a very long one.
-const MAX_SPELLED: usize = 1 << 20;
+const MAX_PATH_WORK: usize = 1 << 20;
 
 /// Parses one JSON value.
 pub fn parse(body: &[u8]) -> Result<Parsed, Error> {
-    Parser { body, at: 0, stack: Vec::new(), duplicates: Vec::new(), spelled: 0, too_deep: false }.run()
+    Parser { body, at: 0, stack: Vec::new(), duplicates: Vec::new(), path_work: 0, too_deep: false }.run()
 }
 
 /// The name of a value's type in Go's errors.
@@ -42,7 +42,7 @@ struct Parser<'a> {
     stack: Vec<Open>,
     duplicates: Vec<String>,
     /// The work spent so far on the paths of duplicates, in steps and bytes.
-    spelled: usize,
+    path_work: usize,
     too_deep: bool,
 }
 
@@ -326,7 +326,7 @@ impl Parser<'_> {
     }
 
     fn duplicate(&mut self, key: &str) {
-        if self.duplicates.len() >= MAX_DUPLICATES || self.spelled > MAX_SPELLED {
+        if self.duplicates.len() >= MAX_DUPLICATES || self.path_work > MAX_PATH_WORK {
             return;
         }
         let mut path = String::new();
@@ -337,10 +337,10 @@ impl Parser<'_> {
             }
         }
         push_key(&mut path, key);
-        let complaint = format!("duplicate field \"{path}\"");
-        self.spelled += self.stack.len() + path.len();
-        if !self.duplicates.contains(&complaint) {
-            self.duplicates.push(complaint);
+        let violation = format!("duplicate field \"{path}\"");
+        self.path_work += self.stack.len() + path.len();
+        if !self.duplicates.contains(&violation) {
+            self.duplicates.push(violation);
         }
     }
 }
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_stand_twice_are_told_once() {
+    fn duplicate_keys_are_reported_once() {
         let parsed = parse(br#"{"a":1,"a":2,"a":3,"b":[{},{"c":{"d":1,"d":2}}]}"#).unwrap();
         assert_eq!(parsed.value, json!({"a": 3, "b": [{}, {"c": {"d": 2}}]}));
         assert_eq!(parsed.duplicates, ["duplicate field \"a\"", "duplicate field \"b[1].c.d\""]);
@@ -426,22 +426,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_serde_writes_is_read_back(text in "\\PC{0,20}", number in any::<i64>(), float in -1e9f64..1e9) {
+        fn serde_output_round_trips(text in "\\PC{0,20}", number in any::<i64>(), float in -1e9f64..1e9) {
             let value = json!({"text": text.clone(), text: [number, float, {"nested": {}}]});
             prop_assert_eq!(parse(value.to_string().as_bytes()).unwrap().value, value);
         }
 
         #[test]
-        fn no_body_makes_it_panic(body in prop::collection::vec(prop::sample::select(b"{}[]\",:\\u019e-+.tfn \x00\xff".to_vec()), 0..40)) {
-            let ours = parse(&body).is_ok();
+        fn never_panics(body in prop::collection::vec(prop::sample::select(b"{}[]\",:\\u019e-+.tfn \x00\xff".to_vec()), 0..40)) {
+            let accepted = parse(&body).is_ok();
             let lossy = String::from_utf8_lossy(&body).into_owned();
             // serde_json rejects lone surrogates and out-of-range numbers, which are not syntax errors.
             if let Err(theirs) = serde_json::from_str::<Value>(&lossy) {
                 let form = !theirs.to_string().contains("surrogate") && !theirs.to_string().contains("out of range")
                     && !theirs.to_string().contains("hex escape");
-                prop_assert!(!ours || !form, "{} is taken, serde says {}", lossy, theirs);
+                prop_assert!(!accepted || !form, "{} is taken, serde says {}", lossy, theirs);
             } else {
-                prop_assert!(ours, "{} is refused", lossy);
+                prop_assert!(accepted, "{} is refused", lossy);
             }
         }
     }

@@ -33,11 +33,11 @@ pub fn parse(body: &[u8]) -> Result<Parsed, Error> {
 /// An unclosed list or map.
 struct Open {
     anchor: usize,
-    at: Where,
+    at: Container,
     line: usize,
 }
 
-enum Where {
+enum Container {
     List(Vec<Value>),
     Map { map: Map<String, Value>, merged: Vec<Map<String, Value>>, key: Option<Key> },
 }
@@ -83,9 +83,9 @@ impl Composer {
                     let aliased = self.aliased(id)?;
                     self.finish(aliased, 0, line)?
                 }
-                Event::SequenceStart(_, anchor, _) => self.open(Where::List(Vec::new()), anchor, line)?,
+                Event::SequenceStart(_, anchor, _) => self.open(Container::List(Vec::new()), anchor, line)?,
                 Event::MappingStart(_, anchor, _) => {
-                    self.open(Where::Map { map: Map::new(), merged: Vec::new(), key: None }, anchor, line)?
+                    self.open(Container::Map { map: Map::new(), merged: Vec::new(), key: None }, anchor, line)?
                 }
                 Event::SequenceEnd | Event::MappingEnd => self.close()?,
                 Event::DocumentEnd | Event::StreamEnd => break,
@@ -103,22 +103,23 @@ impl Composer {
     }
 
     fn wants_key(&self) -> bool {
-        matches!(self.stack.last(), Some(Open { at: Where::Map { key: None, .. }, .. }))
+        matches!(self.stack.last(), Some(Open { at: Container::Map { key: None, .. }, .. }))
     }
 
     fn merge_key(&mut self) -> Option<Value> {
-        if let Some(Open { at: Where::Map { key, .. }, .. }) = self.stack.last_mut() {
+        if let Some(Open { at: Container::Map { key, .. }, .. }) = self.stack.last_mut() {
             *key = Some(Key::Merge);
         }
         None
     }
 
-    fn open(&mut self, at: Where, anchor: usize, line: usize) -> Result<Option<Value>, Error> {
+    fn open(&mut self, at: Container, anchor: usize, line: usize) -> Result<Option<Value>, Error> {
         if self.stack.len() >= MAX_DEPTH {
             return Err(Error::Yaml(format!("yaml: exceeded max depth of {MAX_DEPTH}")));
         }
         if self.wants_key() {
-            let what = if matches!(at, Where::List(_)) { "[]interface {}" } else { "map[interface {}]interface {}" };
+            let what =
+                if matches!(at, Container::List(_)) { "[]interface {}" } else { "map[interface {}]interface {}" };
             return Err(Error::Yaml(format!("yaml: invalid map key: {what}{{}}")));
         }
         self.stack.push(Open { anchor, at, line });
@@ -128,8 +129,8 @@ impl Composer {
     fn close(&mut self) -> Result<Option<Value>, Error> {
         let Some(open) = self.stack.pop() else { return Ok(None) };
         let value = match open.at {
-            Where::List(list) => Value::Array(list),
-            Where::Map { mut map, merged, .. } => {
+            Container::List(list) => Value::Array(list),
+            Container::Map { mut map, merged, .. } => {
                 for (key, value) in merged.into_iter().flatten() {
                     map.entry(key).or_insert(value);
                 }
@@ -154,8 +155,8 @@ impl Composer {
         }
         match self.stack.last_mut().map(|open| &mut open.at) {
             None => return Ok(Some(value)),
-            Some(Where::List(list)) => list.push(value),
-            Some(Where::Map { map, merged, key }) => match key.take() {
+            Some(Container::List(list)) => list.push(value),
+            Some(Container::Map { map, merged, key }) => match key.take() {
                 None => *key = Some(Key::Name(key_name(&value)?)),
                 Some(Key::Merge) => merge(merged, value)?,
                 Some(Key::Name(name)) => {
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn words_mean_what_they_mean_in_yaml_1_1() {
+    fn plain_scalars_follow_yaml_1_1() {
         assert_eq!(
             value(
                 "a: 0x1F\nb: 0o17\nc: 017\nd: 1_000\ne: .5\nf: yes\ng: ~\ni: 1e3\nk: 0b11\nl: 12345678901234567890\nj: on\no: 'y'\np: 1.0\nq: +5\ns: -0\nt: 10.96.0.1\nu: 1Gi\nv: 2026-01-01\nw:"
@@ -369,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_stand_twice_are_told_with_their_line() {
+    fn duplicate_keys_are_reported_with_their_line() {
         let parsed = parse(b"apiVersion: v1\ndata:\n  a: 'x'\n  a: 'y'\n").unwrap();
         assert_eq!(parsed.value, json!({"apiVersion": "v1", "data": {"a": "y"}}));
         assert_eq!(parsed.duplicates, ["yaml: unmarshal errors:\n  line 4: key \"a\" already set in map"]);
@@ -378,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn output_round_trips() {
         let object = json!({"a": "yes", "b": "1", "c": "", "d": [], "e": {}, "f": [1, {"x": "y", "z": ["w", [2]]}],
             "g": "two\nlines\n", "h": " lead", "i": "a: b", "j": "x # y", "k": "- z", "l": null, "m": 1.5, "n": true,
             "o": "tab\there", "p": "~", "q": "2026-01-01T00:00:00Z", "r": "0x1F", "s": "\u{e9}", "t": "no newline\nat end",

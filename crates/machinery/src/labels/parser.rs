@@ -99,7 +99,7 @@ struct Parser {
 
 impl Parser {
     /// Peeks at the next token in a value position, where `in` and `notin` are identifiers.
-    fn look(&self) -> (Token, &str) {
+    fn peek(&self) -> (Token, &str) {
         match self.raw() {
             (Token::In | Token::NotIn, word) => (Token::Word, word),
             other => other,
@@ -111,7 +111,7 @@ impl Parser {
     }
 
     fn take(&mut self) -> (Token, String) {
-        let (token, text) = self.look();
+        let (token, text) = self.peek();
         let taken = (token, text.to_owned());
         self.at += 1;
         taken
@@ -120,7 +120,7 @@ impl Parser {
     fn requirements(mut self) -> Result<Vec<Requirement>, String> {
         let mut requirements = Vec::new();
         loop {
-            match self.look() {
+            match self.peek() {
                 (Token::Word | Token::Not, _) => {
                     let requirement =
                         self.requirement().map_err(|why| format!("unable to parse requirement: {why}"))?;
@@ -128,7 +128,7 @@ impl Parser {
                     match self.take() {
                         (Token::End, _) => return Ok(requirements),
                         (Token::Comma, _) => {
-                            let (next, found) = self.look();
+                            let (next, found) = self.peek();
                             if !matches!(next, Token::Word | Token::Not) {
                                 return Err(format!("found '{found}', expected: identifier after ','"));
                             }
@@ -171,7 +171,7 @@ impl Parser {
         if let Some(error) = label_key_error(&word, &Path::nil()) {
             return Err(error.to_string());
         }
-        let operator = match self.look().0 {
+        let operator = match self.peek().0 {
             _ if negated => Some(Operator::DoesNotExist),
             Token::End | Token::Comma => Some(Operator::Exists),
             _ => None,
@@ -200,7 +200,7 @@ impl Parser {
         if token != Token::Open {
             return Err(format!("found '{found}' expected: '('"));
         }
-        let (token, found) = self.look();
+        let (token, found) = self.peek();
         let found = found.to_owned();
         match token {
             Token::Word | Token::Comma => {
@@ -221,7 +221,7 @@ impl Parser {
             match self.take() {
                 (Token::Word, word) => {
                     words.insert(word);
-                    match self.look() {
+                    match self.peek() {
                         (Token::Comma, _) => {}
                         (Token::Close, _) => return Ok(words),
                         (_, found) => return Err(format!("found '{found}', expected: ',' or ')'")),
@@ -229,10 +229,10 @@ impl Parser {
                 }
                 (Token::Comma, _) => {
                     // Nothing between two commas means the empty value.
-                    if words.is_empty() || matches!(self.look().0, Token::Close | Token::Comma) {
+                    if words.is_empty() || matches!(self.peek().0, Token::Close | Token::Comma) {
                         words.insert(String::new());
                     }
-                    if self.look().0 == Token::Close {
+                    if self.peek().0 == Token::Close {
                         return Ok(words);
                     }
                 }
@@ -242,7 +242,7 @@ impl Parser {
     }
 
     fn exact_value(&mut self) -> Result<BTreeSet<String>, String> {
-        if matches!(self.look().0, Token::End | Token::Comma) {
+        if matches!(self.peek().0, Token::End | Token::Comma) {
             return Ok(BTreeSet::from([String::new()]));
         }
         match self.take() {

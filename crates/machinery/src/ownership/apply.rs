@@ -66,7 +66,7 @@ impl Author<'_> {
         }
 
         let effects = versions.effects(&live, &new).await.map_err(Refusal::Conversion)?;
-        let conflicts = dispossess(&mut others, &effects);
+        let conflicts = take_fields(&mut others, &effects);
         if !force {
             self.refuse(conflicts, &live)?;
         }
@@ -104,12 +104,13 @@ impl Author<'_> {
 }
 
 /// Removes the fields that an apply changes or deletes from their managers. Returns the changed ones as conflicts.
-fn dispossess(managers: &mut [Manager], effects: &Effects<'_>) -> Vec<Conflict> {
+fn take_fields(managers: &mut [Manager], effects: &Effects<'_>) -> Vec<Conflict> {
     let mut conflicts = Vec::new();
     for manager in managers {
         let effect = effects.on(manager);
         let contested = manager.fields.intersection(&effect.taken);
-        conflicts.extend(contested.paths().into_iter().map(|field| Conflict { manager: manager.told(), field }));
+        conflicts
+            .extend(contested.paths().into_iter().map(|field| Conflict { manager: manager.display_name(), field }));
         manager.fields.remove(&contested);
         manager.fields.remove(&effect.removed);
     }

@@ -52,15 +52,15 @@ impl Author<'_> {
     /// Returns the managers in the request, or else those of the object. A single empty entry resets them.
     fn managers_before(&self, old: &Value, brought: Vec<Value>) -> Vec<Manager> {
         let noted = meta::managed_fields(old);
-        let is_asked = self.subresource.is_empty() && !brought.is_empty();
-        if is_asked
+        let is_requested = self.subresource.is_empty() && !brought.is_empty();
+        if is_requested
             && let [Value::Object(only)] = brought.as_slice()
             && only.is_empty()
         {
             return Vec::new();
         }
         // Usually the request carries the object's own managers, so nothing needs to be copied.
-        let read = if is_asked || brought.as_slice() == noted { managers::read(brought) } else { None };
+        let read = if is_requested || brought.as_slice() == noted { managers::read(brought) } else { None };
         read.unwrap_or_else(|| managers::of(old))
     }
 

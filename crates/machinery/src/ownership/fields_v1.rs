@@ -50,8 +50,8 @@ pub(super) fn is_settled(fields: &Value) -> bool {
 /// Whether this is a valid subtree of a canonical set.
 fn is_branch(below: &Value) -> bool {
     let Some(inner) = below.as_object() else { return false };
-    let is_dotted_well = |dot: &Value| inner.len() > 1 && dot.as_object().is_some_and(Map::is_empty);
-    inner.get(".").is_none_or(is_dotted_well)
+    let is_valid_dot = |dot: &Value| inner.len() > 1 && dot.as_object().is_some_and(Map::is_empty);
+    inner.get(".").is_none_or(is_valid_dot)
         && inner.iter().filter(|(key, _)| *key != ".").all(|(key, below)| is_step(key) && is_branch(below))
 }
 
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sets_come_back() {
+    fn sets_round_trip() {
         let fields = json!({
             "f:metadata": {"f:labels": {".": {}, "f:a": {}}, "f:finalizers": {".": {}, "v:\"x\"": {}}},
             "f:spec": {"f:containers": {"k:{\"name\":\"c\"}": {".": {}, "f:image": {}, "f:ports": {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_written_otherwise_is_not_settled() {
+    fn non_canonical_sets_are_detected() {
         for fields in [
             json!({"f:a": {".": {}}}),
             json!({".": {}, "f:a": {}}),

@@ -140,15 +140,15 @@ impl Manager {
     }
 
     /// The manager's name in conflict messages.
-    pub(super) fn told(&self) -> String {
-        let mut told = format!("{:?}", self.name);
+    pub(super) fn display_name(&self) -> String {
+        let mut text = format!("{:?}", self.name);
         if !self.subresource.is_empty() {
-            told.push_str(&format!(" with subresource {:?}", self.subresource));
+            text.push_str(&format!(" with subresource {:?}", self.subresource));
         }
         if self.operation == UPDATE {
-            told.push_str(&format!(" using {}", self.api_version));
+            text.push_str(&format!(" using {}", self.api_version));
         }
-        told
+        text
     }
 
     fn entry(self) -> Value {

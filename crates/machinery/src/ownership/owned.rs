@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_changes_is_taken_apart() {
+    fn sets_are_parsed_only_when_changed() {
         let fields = json!({"f:spec": {".": {}, "f:a": {}, "f:b": {"f:c": {}}}});
         let mut owned = Owned::read(fields.clone()).unwrap();
         owned.remove(&Set::of(&[&["spec", "b"], &["status"]]));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_otherwise_is_brought_into_form() {
+    fn non_canonical_sets_are_normalized() {
         let owned = Owned::read(json!({".": {}, "f:a": {".": {}}})).unwrap();
         assert_eq!(owned.write(), json!({"f:a": {}}));
         assert!(Owned::read(json!({"x": {}})).is_none());

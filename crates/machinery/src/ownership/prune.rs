@@ -16,7 +16,7 @@ pub(super) struct Pruning<'a, V> {
     pub(super) versions: &'a InUse<'a, V>,
     /// The fields that it applies now.
     pub(super) last: &'a Manager,
-    /// What it applies now.
+    /// The configuration that it applies now.
     pub(super) applied: &'a Set,
     /// All other managers.
     pub(super) others: &'a [Manager],
@@ -34,8 +34,8 @@ impl<V: Versions> Pruning<'_, V> {
 
         let mut pruned = self.with_owned(version, &whole, all.clone(), &without(ty, &whole, &last));
         // The manager must not remove unowned fields, such as defaults.
-        let at_stake = all.intersection(&last);
-        let mut gone = missing(ty, at_stake.clone(), &pruned);
+        let prunable = all.intersection(&last);
+        let mut gone = missing(ty, prunable.clone(), &pruned);
         for other in versions.unlike(version) {
             if gone.is_empty() {
                 break;
@@ -44,7 +44,7 @@ impl<V: Versions> Pruning<'_, V> {
             let part = versions.convert(Cow::Owned(pruned), version, other).await?;
             let part = self.with_owned(other, &whole, paths(other.root(), &whole), &part);
             pruned = versions.convert(Cow::Owned(part), other, version).await?.into_owned();
-            gone = missing(ty, at_stake.clone(), &pruned);
+            gone = missing(ty, prunable.clone(), &pruned);
         }
         if gone.is_empty() {
             return Ok(merged);

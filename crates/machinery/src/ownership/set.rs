@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_come_and_go() {
+    fn adds_and_removes_paths() {
         let set = Set::of(&[&["spec"], &["spec", "a"], &["spec", "b", "c"], &["status", "x"], &["data"]]);
         assert_eq!(set.paths(), [".data", ".spec", ".spec.a", ".spec.b.c", ".status.x"]);
         let other = Set::of(&[&["spec", "b"], &["status"]]);

@@ -106,8 +106,8 @@ impl Operation {
             path => {
                 let missing = || format!("test operation does not apply: is missing path: {path}: {MISSING}");
                 let place = Location::find(object, path).ok_or_else(missing).map_err(Error::PatchApply)?;
-                let unfit = |why| Error::PatchApply(format!("error in test for path: '{path}': {why}"));
-                *place.get().map_err(unfit)? == self.value()
+                let test_error = |why| Error::PatchApply(format!("error in test for path: '{path}': {why}"));
+                *place.get().map_err(test_error)? == self.value()
             }
         };
         if holds { Ok(()) } else { Err(Error::PatchTest(format!("testing value {path} failed: test failed"))) }
@@ -223,7 +223,7 @@ struct Location<'a> {
     step: String,
 }
 
-// === impl Place ===
+// === impl Location ===
 
 impl<'a> Location<'a> {
     /// Returns `None` if the parent of `path` does not exist.
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_do_what_rfc_6902_says() {
+    fn operations_follow_rfc_6902() {
         let object = json!({"a": {"b~/c": 1}, "list": [1, 2, 3], "p": false});
         for (patch, result) in [
             (
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_as_a_whole() {
+    fn a_failing_operation_rejects_the_whole_patch() {
         // The messages are those of Kubernetes' patch library.
         for (patch, why) in [
             (json!({"op": "frob", "path": "/x"}), "Unexpected kind: frob"),
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn no_sequence_of_operations_nests_without_end() {
+    fn nesting_depth_is_bounded() {
         let lists = |depth: usize| (0..depth).fold(json!(0), |inner, _| json!([inner]));
         let deeper = |from: &str, depth: usize| format!("{from}{}", "/0".repeat(depth));
         // Each of 100 values is nested at the bottom of the previous one.
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn the_form_is_checked_in_gos_words() {
+    fn malformed_patches_get_go_errors() {
         assert_eq!(
             Patch::decode(&json!({"op": "add"})).unwrap_err().to_string(),
             "error decoding patch: json: cannot unmarshal object into Go value of type []handlers.jsonPatchOp"

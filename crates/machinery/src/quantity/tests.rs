@@ -8,7 +8,7 @@ use super::*;
 const RECORDED: &str = include_str!("testdata.jsonl");
 
 #[test]
-fn quantities_are_what_kubernetes_makes_of_them() {
+fn quantities_match_kubernetes() {
     let mut before: Option<Quantity> = None;
     for line in RECORDED.lines() {
         let case: Vec<Value> = serde_json::from_str(line).unwrap();
@@ -60,12 +60,12 @@ proptest! {
     }
 
     #[test]
-    fn no_text_makes_it_panic(text in "\\PC{0,24}") {
+    fn arbitrary_text_never_panics(text in "\\PC{0,24}") {
         let _ = Quantity::parse(&text);
     }
 
     #[test]
-    fn numbers_in_no_form_make_it_panic(text in "[+-]?[0-9.]{0,30}[eEinumkKMGTP]{0,2}[+-]?[0-9]{0,5}") {
+    fn arbitrary_numbers_never_panic(text in "[+-]?[0-9.]{0,30}[eEinumkKMGTP]{0,2}[+-]?[0-9]{0,5}") {
         if let Ok(quantity) = Quantity::parse(&text) {
             let _ = (quantity.to_string(), quantity.value(), quantity.milli_value());
         }

@@ -12,8 +12,8 @@ use crate::Error;
 use crate::go::quote;
 use crate::gvk::GroupResource;
 
-const OURS: &str = "namespaceRange";
-const UPSTREAMS: &str = "shardRange";
+const NAMESPACE_RANGE: &str = "namespaceRange";
+const SHARD_RANGE: &str = "shardRange";
 
 /// A union of ranges.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -112,8 +112,8 @@ impl fmt::Display for Selector {
         for (i, Range { first, end }) in self.ranges.iter().enumerate() {
             f.write_str(if i == 0 { "" } else { " || " })?;
             match self.by {
-                Key::Place => write!(f, "{OURS}(")?,
-                field => write!(f, "{UPSTREAMS}({}, ", field.field())?,
+                Key::Place => write!(f, "{NAMESPACE_RANGE}(")?,
+                field => write!(f, "{SHARD_RANGE}({}, ", field.field())?,
             }
             write!(f, "'0x{first:016x}', '0x{end:016x}')")?;
         }
@@ -150,16 +150,18 @@ fn parse_call(call: &str) -> Result<(Key, Range), String> {
     };
     let arguments: Vec<&str> = arguments.split(',').map(str::trim).collect();
     let (key, first, end) = match (function.trim_end(), arguments.as_slice()) {
-        (UPSTREAMS, [path, first, end]) => {
+        (SHARD_RANGE, [path, first, end]) => {
             let key = Key::of_field(path).ok_or_else(|| {
                 let supported = format!("{}, {}", Key::Uid.field(), Key::Namespace.field());
                 format!("unsupported field path {}; supported: {supported}", quote(path))
             })?;
             (key, first, end)
         }
-        (OURS, [first, end]) => (Key::Place, first, end),
-        (UPSTREAMS, _) => return Err(format!("shardRange() requires exactly 3 arguments, got {}", arguments.len())),
-        (OURS, _) => return Err(format!("namespaceRange() requires exactly 2 arguments, got {}", arguments.len())),
+        (NAMESPACE_RANGE, [first, end]) => (Key::Place, first, end),
+        (SHARD_RANGE, _) => return Err(format!("shardRange() requires exactly 3 arguments, got {}", arguments.len())),
+        (NAMESPACE_RANGE, _) => {
+            return Err(format!("namespaceRange() requires exactly 2 arguments, got {}", arguments.len()));
+        }
         (other, _) => {
             let other = quote(other);
             return Err(format!(
@@ -251,16 +253,18 @@ mod tests {
         let namespace = by("namespace", "af63dc4c8601ec8c", "af63dc4c8601ec8d");
         assert!(selects(&namespace, "a", "x") && !selects(&namespace, "x", "a"));
         assert!(selects(&by("namespace", "cbf29ce484222325", "cbf29ce484222326"), "", "x"));
-        let ours = Selector::from(Range { first: hash("a"), end: u128::from(hash("a")) + 1 });
-        assert!(selects(&ours, "a", "x") && !selects(&ours, "x", "a") && selects(&ours, "", "a"));
+        let by_namespace = Selector::from(Range { first: hash("a"), end: u128::from(hash("a")) + 1 });
+        assert!(
+            selects(&by_namespace, "a", "x") && !selects(&by_namespace, "x", "a") && selects(&by_namespace, "", "a")
+        );
     }
 
     #[test]
-    fn refusals_are_upstreams() {
-        let refusal = |text: &str| text.parse::<Selector>().unwrap_err().to_string();
-        let ranged = |first: &str, end: &str| refusal(&format!("shardRange(object.metadata.uid, {first}, {end})"));
+    fn parse_errors_match_upstream() {
+        let error_of = |text: &str| text.parse::<Selector>().unwrap_err().to_string();
+        let ranged = |first: &str, end: &str| error_of(&format!("shardRange(object.metadata.uid, {first}, {end})"));
         let end = "'0x8000000000000000'";
-        assert!(refusal(" ").starts_with("empty shard selector is not allowed"));
+        assert!(error_of(" ").starts_with("empty shard selector is not allowed"));
         assert_eq!(
             ranged("'0x0'", end),
             "hexStart must be a 0x-prefixed 16-digit hex value, got \"0x0\" (did you mean \"0x0000000000000000\"?)"
@@ -272,19 +276,19 @@ mod tests {
         assert!(ranged(end, "'0x10000000000000001'").starts_with("hexEnd: 17-digit hex value must be"));
         assert_eq!(ranged(end, end), "shard range start 0x8000000000000000 must be less than end 0x8000000000000000");
         assert_eq!(
-            refusal(&format!("shardRange(object.metadata.name, {end}, {end})")),
+            error_of(&format!("shardRange(object.metadata.name, {end}, {end})")),
             "unsupported field path \"object.metadata.name\"; supported: object.metadata.uid, object.metadata.namespace"
         );
         assert_eq!(
-            refusal("shardRange(object.metadata.uid, '0x0')"),
+            error_of("shardRange(object.metadata.uid, '0x0')"),
             "shardRange() requires exactly 3 arguments, got 2"
         );
-        assert!(refusal("hex(1)").starts_with("unsupported function \"hex\"; only shardRange()"));
-        assert!(refusal("object.metadata.uid").starts_with("unexpected expression"));
-        assert!(refusal(&HALVES.join(" && ")).starts_with("shardRange() requires exactly 3 arguments"));
+        assert!(error_of("hex(1)").starts_with("unsupported function \"hex\"; only shardRange()"));
+        assert!(error_of("object.metadata.uid").starts_with("unexpected expression"));
+        assert!(error_of(&HALVES.join(" && ")).starts_with("shardRange() requires exactly 3 arguments"));
         let mixed = format!("{} || {}", HALVES[0], HALVES[1].replace("uid", "namespace"));
         assert_eq!(
-            refusal(&mixed),
+            error_of(&mixed),
             "all shard ranges must use the same field, got \"object.metadata.uid\" and \"object.metadata.namespace\""
         );
     }

@@ -3,9 +3,9 @@
 //! Its constructors use Kubernetes' reasons and messages, which clients match on.
 
 pub mod cause;
+mod errors;
 mod generic;
 mod reason;
-mod refusals;
 
 use std::fmt;
 

@@ -53,7 +53,9 @@ impl Draft {
     fn field(&mut self, schema: &Schema, field: &Field, at: usize) -> Chain {
         match self.found[at] {
             Some(found) => found,
-            None if stands(field, schema.shape(field.ty)) => self.unset_field(schema, field.proto_number, field.ty),
+            None if is_always_written(field, schema.shape(field.ty)) => {
+                self.unset_field(schema, field.proto_number, field.ty)
+            }
             None => Chain::default(),
         }
     }
@@ -77,7 +79,7 @@ impl Draft {
 }
 
 /// Whether an unset field is written: Go's value fields are, and its pointer fields are not.
-fn stands(field: &Field, shape: &Shape) -> bool {
+fn is_always_written(field: &Field, shape: &Shape) -> bool {
     match field.presence {
         Presence::Always | Presence::OmitEmpty | Presence::OmitZero => {
             !matches!(shape, Shape::Bytes | Shape::List { .. } | Shape::Map { .. })

@@ -29,7 +29,7 @@ pub(super) fn write<'de>(
         draft.found.clear();
         draft.unset(schema, 1, ty)
     });
-    draft.pieces.pour(message, out);
+    draft.pieces.drain_into(message, out);
 }
 
 /// Reads a value of a type.
@@ -114,10 +114,10 @@ impl Reader<'_> {
         };
         let value = Member(Reader { schema, draft: &mut *draft, number, ty: *ty }).deserialize(from)?;
         // A schema also sets the `allows` field.
-        let is_told = number > 1 && types.first().is_some_and(|first| matches!(schema.shape(*first), Shape::Bool));
+        let sets_allows = number > 1 && types.first().is_some_and(|first| matches!(schema.shape(*first), Shape::Bool));
         Ok(value.map(|value| {
             let allows = draft.pieces.piece(|out| {
-                if is_told {
+                if sets_allows {
                     put::integer(out, 1, 1);
                 }
             });

@@ -64,7 +64,7 @@ impl Pieces {
     }
 
     /// Appends a chain to `out`, and clears all pieces.
-    pub(super) fn pour(&mut self, chain: Chain, out: &mut Vec<u8>) {
+    pub(super) fn drain_into(&mut self, chain: Chain, out: &mut Vec<u8>) {
         out.reserve(chain.length);
         let (mut at, mut left) = (chain.first, chain.length);
         while left > 0 {

@@ -222,8 +222,8 @@ impl Reader<'_> {
         for field in fields(message) {
             let (number, wire) = field?;
             let Some((_, ty)) = (1..).zip(types).find(|(known, _)| *known == number) else { continue };
-            let told = !out.is_null() && matches!(self.schema.shape(*ty), Shape::Bool);
-            if !told {
+            let is_allows_field = !out.is_null() && matches!(self.schema.shape(*ty), Shape::Bool);
+            if !is_allows_field {
                 self.add(*ty, wire, depth + 1, &mut out)?;
             }
         }
@@ -244,7 +244,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic(body in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn decoding_never_panics(body in proptest::collection::vec(any::<u8>(), 0..200)) {
             let mut builder = SchemaBuilder::default();
             let item = builder.reserve("x", "x");
             let list = builder.add(Type { name: "".into(), go: "".into(), shape: Shape::List { of: item, kind: Default::default() }, defaults: None });
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_is_opened() {
+    fn decodes_an_envelope() {
         let body = b"k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x02\n\0";
         assert_eq!(open(body).unwrap(), Unknown { api_version: "v1".to_owned(), kind: "Pod".to_owned(), raw: b"\n\0" });
         assert!(open(b"{}").unwrap_err().to_string().starts_with("provided data does not appear"));

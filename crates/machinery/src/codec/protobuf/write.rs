@@ -101,7 +101,7 @@ mod tests {
 
     /// Matches how Kubernetes' generated code writes `ObjectMeta` and similar types.
     #[test]
-    fn what_nobody_set_is_written_where_go_keeps_values() {
+    fn unset_value_fields_are_written() {
         use Presence::{Always, Null, OmitEmpty, OmitNil, OmitZero};
         let (schema, ty) = schema(vec![
             ("pointer", 6, &[], OmitNil, Shape::Int64),
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_json_does_not_show_are_messages_in_their_place() {
+    fn embedded_structs_are_nested_messages() {
         use Presence::{Always, OmitNil};
         let (schema, ty) = schema(vec![
             ("last", 3, &[], Always, Shape::Bool),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_times_come_back() {
+    fn numbers_and_times_round_trip() {
         use Presence::OmitNil;
         let (schema, ty) = schema(vec![
             ("int", 1, &[], OmitNil, Shape::Int64),
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_it_should_be_is_as_if_nobody_set_it() {
+    fn invalid_values_are_treated_as_unset() {
         let (schema, ty) = schema(vec![
             ("name", 1, &[], Presence::OmitEmpty, Shape::String),
             ("port", 2, &[], Presence::OmitNil, Shape::Int64),

@@ -17,7 +17,7 @@ struct Positions<'v> {
     first: HashMap<Option<&'v Value>, usize>,
 }
 
-// === impl Places ===
+// === impl Positions ===
 
 impl<'v> Positions<'v> {
     fn of(list: &'v [Value], key: Option<&'v str>) -> Self {

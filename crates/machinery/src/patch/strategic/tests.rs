@@ -156,7 +156,7 @@ fn maps_are_merged_replaced_or_emptied() {
 }
 
 #[test]
-fn what_cannot_be_merged_is_refused_in_upstreams_words() {
+fn merge_errors_match_upstream() {
     let refused = |patch: Value| {
         let error = patched(object(), patch).unwrap_err();
         let status = crate::patch::status(&error);
