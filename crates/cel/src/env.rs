@@ -87,7 +87,7 @@ impl Env {
     }
 
     pub(crate) fn function(&self, name: &str) -> Option<Arc<Function>> {
-        let is_there = self.objects.is_some() || !name.starts_with("jsonpatch.");
-        self.functions.get(name).filter(|_| is_there).cloned()
+        let exists = self.objects.is_some() || !name.starts_with("jsonpatch.");
+        self.functions.get(name).filter(|_| exists).cloned()
     }
 }

@@ -137,7 +137,7 @@ impl Estimator<'_> {
             Kind::Fold(fold) => self.fold(fold),
         };
         let is_open = node.size.is_none() || matches!(expr.kind, Kind::Ident(_));
-        if let Some(max) = self.told(&node.path).filter(|_| is_open) {
+        if let Some(max) = self.size_bound(&node.path).filter(|_| is_open) {
             node.size = Some(Range { min: 0, max });
         } else if node.size.is_none() {
             node.size = size_of(&expr.ty);
@@ -146,7 +146,7 @@ impl Estimator<'_> {
     }
 
     /// The size bound given for a path.
-    fn told(&self, path: &[Rc<str>]) -> Option<u64> {
+    fn size_bound(&self, path: &[Rc<str>]) -> Option<u64> {
         if path.is_empty() { None } else { self.sizes.max(path) }
     }
 
@@ -213,7 +213,7 @@ impl Estimator<'_> {
             Type::List(item) if matches!(**item, Type::String | Type::Bytes) => {
                 let made = arg.inside.map(|(_, item)| item.max);
                 let max = made
-                    .or_else(|| self.told(&arg.below("@items")).filter(|_| !arg.path.is_empty()))
+                    .or_else(|| self.size_bound(&arg.below("@items")).filter(|_| !arg.path.is_empty()))
                     .unwrap_or(u64::MAX);
                 Some(Range { min: 0, max })
             }

@@ -10,7 +10,7 @@ use trireme_machinery::codec::KEPT_DEPTH;
 use crate::ast::Access;
 use crate::error::Error;
 use crate::function::{Function, Overload};
-use crate::meter::{LARGEST, Meter};
+use crate::meter::{MAX_REQUEST_SIZE, Meter};
 use crate::program::{FoldNode, Node, Variables, container};
 use crate::types::{OPTIONAL, Type};
 use crate::value::{Key, ListKind, Value};
@@ -21,7 +21,7 @@ const MAP: u64 = 30;
 const OBJECT: u64 = 40;
 /// The maximum [weight](Value) that an evaluation may hold at once. Cost does not bound it: `flatten` and `+` create
 /// millions of elements almost for free.
-const MOST_HELD: u64 = 2 * LARGEST;
+const MAX_HELD: u64 = 2 * MAX_REQUEST_SIZE;
 
 /// A comprehension variable or a bound value.
 enum Local<'a> {
@@ -53,7 +53,7 @@ impl<'a> Run<'a> {
         let before = self.held;
         let value = self.compute(node);
         self.release(before, &value);
-        if self.held + self.named > MOST_HELD { Err(Error::Cost) } else { value }
+        if self.held + self.named > MAX_HELD { Err(Error::Cost) } else { value }
     }
 
     /// Releases the weight allocated since `before`, except what `result` can still hold.
@@ -335,7 +335,7 @@ impl<'a> Run<'a> {
             Some(error) => Err(error),
             None => {
                 let found = fitting.iter().filter_map(known).find(|overload| takes(overload, &args));
-                found.ok_or_else(|| unfit(function, &args))
+                found.ok_or_else(|| no_overload(function, &args))
             }
         };
         let cost = match &overload {
@@ -349,7 +349,7 @@ impl<'a> Run<'a> {
         let result = match (overload.search, args.as_slice()) {
             (Some(search), [_, Value::String(text), ..]) => {
                 // As upstream, compiling adds no cost to the search, so only the deadline bounds it.
-                self.meter.go_on()?;
+                self.meter.check_interrupt()?;
                 search(crate::pattern(text).as_deref().map_err(Clone::clone), &args, self.meter)?
             }
             _ => (overload.body)(&args, self.meter)?,
@@ -440,7 +440,7 @@ fn present(value: Value, optional: bool, what: &str) -> Result<Option<Value>, Er
 }
 
 /// The error for when no overload accepts these values.
-fn unfit(function: &Function, args: &[Value]) -> Error {
+fn no_overload(function: &Function, args: &[Value]) -> Error {
     if function.name.starts_with(['_', '!', '-', '@']) {
         return Error::no_such_overload();
     }

@@ -43,10 +43,10 @@ impl Expression {
         fn found(expr: &Expr, variable: &str, field: &str) -> bool {
             let of =
                 |operand: &Expr| matches!(&operand.kind, Kind::Ident(name) if name.trim_start_matches('.') == variable);
-            let mut is_there =
+            let mut exists =
                 matches!(&expr.kind, Kind::Select { operand, field: name, .. } if **name == *field && of(operand));
-            expr.children(&mut |child| is_there = is_there || found(child, variable, field));
-            is_there
+            expr.children(&mut |child| exists = exists || found(child, variable, field));
+            exists
         }
         found(&self.tree, variable, field)
     }

@@ -18,8 +18,8 @@ impl Interrupt {
     /// Interrupts after a timeout.
     #[must_use]
     pub fn after(patience: Duration) -> Self {
-        let begun = Instant::now();
-        Self::when(move || begun.elapsed() >= patience)
+        let started = Instant::now();
+        Self::when(move || started.elapsed() >= patience)
     }
 
     pub(crate) fn is_over(&self) -> bool {

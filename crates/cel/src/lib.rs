@@ -1,7 +1,7 @@
-//! The Common Expression Language as Kubernetes speaks it.
+//! The Common Expression Language (CEL), with Kubernetes' libraries and cost limits.
 //!
-//! Rules of custom resources, admission policies and selectors of devices are expressions in CEL. One is read and checked once,
-//! in an [`Env`] that says what it can name, and then run often:
+//! CRD validation rules, admission policies and device selectors are CEL expressions. Each is parsed and type-checked
+//! once, in an [`Env`] that declares its variables, and then evaluated many times:
 //!
 //! ```
 //! use trireme_cel::{Env, Meter, Type, Value, limit};
@@ -18,16 +18,16 @@
 //! | module | from | to |
 //! |---|---|---|
 //! | [`syntax`] | text | tree, macros expanded |
-//! | [`check`] | tree | the same with types and functions; or what is wrong, in the words of cel-go |
-//! | [`estimate`] | checked tree, sizes of variables | what it may cost |
-//! | [`program`], [`eval`] | checked tree, values | a value, paid from a [`Meter`] |
+//! | [`check`] | tree | tree with types and overloads, or cel-go's errors |
+//! | [`estimate`] | checked tree, sizes of variables | cost bounds |
+//! | [`program`], [`eval`] | checked tree, values | a value, charged to a [`Meter`] |
 //! | [`library`] | | the functions |
 //!
-//! Why this is ours: the Rust libraries there are have no types, no limits of cost, and other messages, and Kubernetes refuses
-//! objects by all three.
+//! The existing Rust crates have no type checker, no cost limits and different error messages. Kubernetes' validation
+//! depends on all three.
 //!
-//! Invariants: no expression and no value makes this crate panic; the limit of a [`Meter`] and its [`Interrupt`] end every
-//! evaluation; the values that one has made and still holds weigh no more than two large requests.
+//! Invariants: no expression or value causes a panic; a [`Meter`]'s limit and its [`Interrupt`] bound every evaluation;
+//! the values that an evaluation holds never exceed twice the maximum request size.
 
 mod ast;
 mod check;

@@ -16,9 +16,9 @@ pub mod limit {
 }
 
 /// The approximate maximum request size, in bytes.
-pub(crate) const LARGEST: u64 = 3 * 1024 * 1024;
+pub(crate) const MAX_REQUEST_SIZE: u64 = 3 * 1024 * 1024;
 /// The number of loop iterations between interrupt checks (Kubernetes' `CheckFrequency`).
-const CHECK: u32 = 100;
+const CHECK_FREQUENCY: u32 = 100;
 
 /// Counts cost up to a limit.
 #[derive(Debug, Clone)]
@@ -54,19 +54,19 @@ impl Meter {
     /// is counted separately from what is [spent](Self::spent). Upstream's prices let such values grow almost for free,
     /// and reading one would never finish.
     pub(crate) fn grow(&mut self, weight: u64) -> Result<(), Error> {
-        self.grown = self.grown.saturating_add(weight.saturating_sub(LARGEST) / 10);
+        self.grown = self.grown.saturating_add(weight.saturating_sub(MAX_REQUEST_SIZE) / 10);
         if self.grown > self.limit { Err(Error::Cost) } else { Ok(()) }
     }
 
     /// Fails if the evaluation was interrupted, which aborts it.
-    pub(crate) fn go_on(&self) -> Result<(), Error> {
+    pub(crate) fn check_interrupt(&self) -> Result<(), Error> {
         if self.interrupt.is_over() { Err(Error::Interrupted) } else { Ok(()) }
     }
 
     /// Counts one loop iteration, and periodically checks for an interrupt.
     pub(crate) fn turn(&mut self) -> Result<(), Error> {
         self.turns = self.turns.wrapping_add(1);
-        if self.turns.is_multiple_of(CHECK) { self.go_on() } else { Ok(()) }
+        if self.turns.is_multiple_of(CHECK_FREQUENCY) { self.check_interrupt() } else { Ok(()) }
     }
 
     /// Charges `cost`. Fails once the limit is exceeded, which aborts the evaluation.

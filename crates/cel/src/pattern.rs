@@ -13,7 +13,7 @@ use regex_automata::util::syntax;
 use crate::error::Error;
 
 /// The maximum size of one compiled pattern, in bytes.
-const LARGEST: usize = 32 << 20;
+const MAX_COMPILED_SIZE: usize = 32 << 20;
 /// The size of one pattern's search cache, in bytes. It is counted as fully used.
 const SCRATCH: usize = 128 << 10;
 /// The cache's capacity, in bytes.
@@ -57,7 +57,7 @@ fn compile_in(cache: &Cache<String, Compiled>, pattern: &str) -> Compiled {
 }
 
 fn build(pattern: &str) -> Compiled {
-    let limits = Regex::config().nfa_size_limit(Some(LARGEST)).hybrid_cache_capacity(SCRATCH);
+    let limits = Regex::config().nfa_size_limit(Some(MAX_COMPILED_SIZE)).hybrid_cache_capacity(SCRATCH);
     let syntax = syntax::Config::new().octal(pattern.contains(r"\0"));
     Regex::builder().configure(limits).syntax(syntax).build(&translated(pattern)).map(Arc::new).map_err(|error| {
         let why = error.syntax_error().map_or_else(|| "expression too large".to_owned(), ToString::to_string);

@@ -50,7 +50,7 @@ impl Program {
 
     /// Evaluates it with these variables, charging the cost to `meter`.
     pub fn evaluate(&self, variables: &dyn Variables, meter: &mut Meter) -> Result<Value, Error> {
-        meter.go_on()?;
+        meter.check_interrupt()?;
         Run::new(variables, meter).value(&self.root)
     }
 }

@@ -66,7 +66,7 @@ fn runtime_cost() {
 /// one. A call that fails before all its arguments are evaluated is not charged; `interpretable.go` shows where that
 /// happens.
 #[test]
-fn what_fails_is_paid_for() {
+fn failed_steps_are_charged() {
     let nothing = || [("x", Value::Null)];
     for (expression, cost) in [
         // The division, and the comparison that uses it.
@@ -91,7 +91,7 @@ fn what_fails_is_paid_for() {
 
 /// A bound value is evaluated on first use, as in cel-go's `folder.ResolveName`.
 #[test]
-fn what_nobody_asks_for_is_free() {
+fn unused_bindings_are_free() {
     let env = Env::kubernetes().bindings();
     for (expression, cost) in [
         ("cel.bind(a, 1 + 1, true)", 0),
@@ -125,7 +125,7 @@ fn runtime_cost_in_the_server() {
 }
 
 #[test]
-fn what_costs_too_much_is_ended() {
+fn exceeding_the_cost_limit_aborts() {
     let env = Env::kubernetes().variable("x", Type::list(Type::Int));
     let x = [("x", Value::list((0..1000).map(Value::Int).collect()))];
     for expression in [
@@ -161,18 +161,18 @@ fn compiling_regular_expressions_is_free() {
 
 /// Like cel-go's `ContextEval`, which checks every hundred iterations.
 #[test]
-fn who_no_longer_waits_ends_an_evaluation() {
+fn an_interrupt_aborts_an_evaluation() {
     let env = Env::kubernetes().variable("x", Type::list(Type::Int));
     let x = [("x", Value::list((0..100).map(Value::Int).collect()))];
-    let asked = Arc::new(AtomicUsize::new(0));
-    let counter = asked.clone();
+    let checks = Arc::new(AtomicUsize::new(0));
+    let counter = checks.clone();
     let interrupt = Interrupt::when(move || counter.fetch_add(1, Ordering::Relaxed) == 3);
     // Logical operators do not absorb the error.
     let program = env.compile("x.all(a, x.all(b, a + b >= 0)) || true").unwrap().program();
     let mut meter = Meter::new(limit::CALL).interrupted_by(&interrupt);
     let ended = program.evaluate(&x, &mut meter).unwrap_err();
     assert_eq!(ended.to_string(), "operation interrupted: context deadline exceeded");
-    assert_eq!(asked.load(Ordering::Relaxed), 4);
+    assert_eq!(checks.load(Ordering::Relaxed), 4);
     let over = Interrupt::when(|| true);
     let program = env.compile("true").unwrap().program();
     let none = program.evaluate(&x, &mut Meter::new(limit::CALL).interrupted_by(&over));
@@ -185,7 +185,7 @@ fn who_no_longer_waits_ends_an_evaluation() {
 
 /// A policy's variables can nest each other in lists.
 #[test]
-fn values_do_not_nest_without_end() {
+fn value_depth_is_bounded() {
     let env = Env::kubernetes().variable("x", Type::Dyn);
     let program = env.compile(&("[".repeat(200) + "x" + &"]".repeat(200))).unwrap().program();
     let mut value = Value::Null;
@@ -229,7 +229,7 @@ fn estimated_cost() {
 
 /// Each of these lists has a million elements, and costs a thousand.
 #[test]
-fn what_is_held_at_once_is_bounded_and_what_is_let_go_is_not() {
+fn held_memory_is_bounded_and_released_memory_is_not_counted() {
     let env = Env::kubernetes().variable("x", Type::list(Type::list(Type::Int))).bindings();
     let x = [("x", Value::list(vec![Value::list(vec![Value::Int(0); 1000]); 1000]))];
     let run = |text: &str| env.compile(text).unwrap().program().evaluate(&x, &mut Meter::new(limit::CALL));
@@ -243,8 +243,8 @@ fn what_is_held_at_once_is_bounded_and_what_is_let_go_is_not() {
 #[test]
 fn a_search_for_many_matches_is_interrupted() {
     let program = Env::kubernetes().variable("x", Type::String).compile("x.findAll('a')").unwrap().program();
-    let asked = AtomicUsize::new(0);
-    let interrupt = Interrupt::when(move || asked.fetch_add(1, Ordering::Relaxed) == 5);
+    let checks = AtomicUsize::new(0);
+    let interrupt = Interrupt::when(move || checks.fetch_add(1, Ordering::Relaxed) == 5);
     let mut meter = Meter::new(limit::CALL).interrupted_by(&interrupt);
     assert!(matches!(program.evaluate(&[("x", Value::string("a".repeat(1000)))], &mut meter), Err(Error::Interrupted)));
 }
@@ -253,8 +253,8 @@ fn a_search_for_many_matches_is_interrupted() {
 #[test]
 fn no_regular_expression_is_compiled_after_the_deadline() {
     let program = Env::kubernetes().variable("x", Type::String).compile("x.matches(x)").unwrap().program();
-    let asked = AtomicUsize::new(0);
-    let interrupt = Interrupt::when(move || asked.fetch_add(1, Ordering::Relaxed) > 0);
+    let checks = AtomicUsize::new(0);
+    let interrupt = Interrupt::when(move || checks.fetch_add(1, Ordering::Relaxed) > 0);
     let mut meter = Meter::new(limit::CALL).interrupted_by(&interrupt);
     assert!(matches!(program.evaluate(&[("x", Value::from("a"))], &mut meter), Err(Error::Interrupted)));
 }

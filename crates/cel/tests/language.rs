@@ -7,7 +7,7 @@ use crate::{eval, eval_with};
 
 /// Each expression must be true.
 #[test]
-fn what_is_true() {
+fn true_expressions() {
     for expression in [
         "true",
         "1 + 2 * 3 == 7 && -3 - -3 == 0 && 7 / 2 == 3 && -7 % 4 == -3",
@@ -72,7 +72,7 @@ fn values_have_names() {
 
 /// The error messages are cel-go's.
 #[test]
-fn what_fails() {
+fn evaluation_errors() {
     for (expression, error) in [
         ("1 / 0 == 1", "division by zero"),
         ("1 % 0 == 1", "modulus by zero"),
@@ -112,7 +112,7 @@ fn variables_objects_and_json() {
 
 /// Constructed objects have the fields of their type.
 #[test]
-fn objects_are_made_by_name() {
+fn objects_are_constructed_by_type_name() {
     fn find(name: &str) -> Option<std::sync::Arc<ObjectType>> {
         let fields = [("op".into(), Type::String), ("value".into(), Type::Dyn)].into();
         (name == "JSONPatch").then(|| ObjectType { name: name.into(), fields, open: false }.into())

@@ -9,7 +9,7 @@ use crate::{eval, eval_with};
 
 /// Each expression must be true.
 #[test]
-fn what_functions_give() {
+fn function_results() {
     for expression in
         TRUE.iter().flat_map(|expressions| expressions.lines()).map(str::trim).filter(|line| !line.is_empty())
     {
@@ -167,28 +167,28 @@ fn formats_are_checked() {
             "1:14: error during formatting: decimal clause can only be used on integers, was given double",
         ),
     ] {
-        let told = eval(expression).unwrap_err();
-        assert_eq!(told.lines().next(), Some(format!("ERROR: <input>:{error}").as_str()), "{expression}");
+        let actual = eval(expression).unwrap_err();
+        assert_eq!(actual.lines().next(), Some(format!("ERROR: <input>:{error}").as_str()), "{expression}");
     }
 }
 
 #[derive(Debug)]
-struct Everyone;
+struct FakeAuthorizer;
 
-impl Authorizer for Everyone {
+impl Authorizer for FakeAuthorizer {
     fn authorize(&self, question: &Question) -> Answer {
         Answer { allowed: question.verb != "delete", reason: format!("{question:?}"), error: None }
     }
 }
 
-fn asked() -> (Env, [(&'static str, Value); 1]) {
+fn authorizer_env() -> (Env, [(&'static str, Value); 1]) {
     let env = Env::kubernetes().variable("authorizer", authorizer::authorizer_type());
-    (env, [("authorizer", authorizer::authorizer(Arc::new(Everyone)))])
+    (env, [("authorizer", authorizer::authorizer(Arc::new(FakeAuthorizer)))])
 }
 
 #[test]
-fn questions_to_the_authorizer() {
-    let (env, variables) = asked();
+fn authorizer_checks() {
+    let (env, variables) = authorizer_env();
     for expression in [
         "authorizer.group('apps').resource('deployments').subresource('scale').namespace('web').name('x').check('get').allowed()",
         "!authorizer.group('').resource('pods').check('delete').allowed()",
@@ -210,8 +210,8 @@ fn questions_to_the_authorizer() {
 /// The maximum estimate and the actual cost, from `k8s.io/apiserver/pkg/cel/library/cost_test.go`. The subtractions are
 /// for constants, which the server folds and those tests do not.
 #[test]
-fn what_functions_cost() {
-    let (env, variables) = asked();
+fn function_costs() {
+    let (env, variables) = authorizer_env();
     for (expression, most, spent) in [
         ("[1, 2, 3, 4, 5].sum()", 15, 15 - 10),
         ("['012345678901', '012345678901', '012345678901', '012345678901', '012345678901'].max()", 25, 15 - 10),

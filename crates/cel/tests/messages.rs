@@ -2,7 +2,7 @@
 
 use trireme_cel::{Env, Error, ObjectType, Type, Value};
 
-const BEGINNINGS: &str =
+const FIRST_TOKENS: &str =
     "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 
 /// An expression's issues, without the source snippets.
@@ -16,14 +16,14 @@ fn issues(env: &Env, expression: &str) -> Vec<String> {
 fn grammar() {
     let none = Env::kubernetes();
     let mismatched =
-        |at: &str, what: &str| format!("{at}: Syntax error: mismatched input '{what}' expecting {BEGINNINGS}");
+        |at: &str, what: &str| format!("{at}: Syntax error: mismatched input '{what}' expecting {FIRST_TOKENS}");
     let extraneous =
-        |at: &str, what: &str| format!("{at}: Syntax error: extraneous input '{what}' expecting {BEGINNINGS}");
-    let said = |text: &str| vec![text.to_owned()];
+        |at: &str, what: &str| format!("{at}: Syntax error: extraneous input '{what}' expecting {FIRST_TOKENS}");
+    let only = |text: &str| vec![text.to_owned()];
     for (expression, expected) in [
         ("", vec![mismatched("1:0", "<EOF>")]),
-        ("10.0.0.1", said("1:5: Syntax error: mismatched input '.0' expecting <EOF>")),
-        ("a b", said("1:3: Syntax error: extraneous input 'b' expecting <EOF>")),
+        ("10.0.0.1", only("1:5: Syntax error: mismatched input '.0' expecting <EOF>")),
+        ("a b", only("1:3: Syntax error: extraneous input 'b' expecting <EOF>")),
         ("*a", vec![extraneous("1:1", "*")]),
         ("in", vec![mismatched("1:1", "in"), mismatched("1:3", "<EOF>")]),
         ("1 + +", vec![mismatched("1:5", "+"), mismatched("1:6", "<EOF>")]),
@@ -35,19 +35,19 @@ fn grammar() {
                 "1:5: Syntax error: extraneous input 'b' expecting <EOF>".to_owned(),
             ],
         ),
-        ("1 + 2\n3 +", said("2:1: Syntax error: mismatched input '3' expecting <EOF>")),
-        ("0xFFFFFFFFFFFFFFFFF", said("1:1: invalid int literal")),
-        ("0xFFFFFFFFFFFFFFFFFu", said("1:1: invalid uint literal")),
-        ("1.99e90000009", said("1:1: invalid double literal")),
-        ("while", said("1:1: reserved identifier: while")),
-        ("has(m)", said("1:5: invalid argument to has() macro")),
-        ("m.filter(a.b, false)", said("1:11: argument is not an identifier")),
-        ("m.map(__result__, __result__)", said("1:7: iteration variable overwrites accumulator variable")),
-        ("1.all(2, 3)", said("1:7: argument must be a simple name")),
-        ("self.true == 1", said("1:6: Syntax error: mismatched input 'true' expecting IDENTIFIER")),
-        ("{\"a\": 1}.\"a\"", said("1:10: Syntax error: no viable alternative at input '.\"a\"'")),
-        ("{a}", said("1:3: Syntax error: mismatched input '}' expecting ':'")),
-        ("'\\udead' == '\\ufffd'", said("1:1: invalid unicode code point")),
+        ("1 + 2\n3 +", only("2:1: Syntax error: mismatched input '3' expecting <EOF>")),
+        ("0xFFFFFFFFFFFFFFFFF", only("1:1: invalid int literal")),
+        ("0xFFFFFFFFFFFFFFFFFu", only("1:1: invalid uint literal")),
+        ("1.99e90000009", only("1:1: invalid double literal")),
+        ("while", only("1:1: reserved identifier: while")),
+        ("has(m)", only("1:5: invalid argument to has() macro")),
+        ("m.filter(a.b, false)", only("1:11: argument is not an identifier")),
+        ("m.map(__result__, __result__)", only("1:7: iteration variable overwrites accumulator variable")),
+        ("1.all(2, 3)", only("1:7: argument must be a simple name")),
+        ("self.true == 1", only("1:6: Syntax error: mismatched input 'true' expecting IDENTIFIER")),
+        ("{\"a\": 1}.\"a\"", only("1:10: Syntax error: no viable alternative at input '.\"a\"'")),
+        ("{a}", only("1:3: Syntax error: mismatched input '}' expecting ':'")),
+        ("'\\udead' == '\\ufffd'", only("1:1: invalid unicode code point")),
     ] {
         assert_eq!(issues(&none, expression), expected, "{expression}");
     }
@@ -98,13 +98,16 @@ fn types() {
 
 /// Follows `validation_test.go` in `k8s.io/apiextensions-apiserver`. A computed pattern fails at run time instead.
 #[test]
-fn patterns_that_are_written_out_are_read_beforehand() {
+fn literal_patterns_are_compiled_early() {
     let env = Env::kubernetes().variable("self", Type::String);
     for expression in
         ["self.find(')') == ''", "self.findAll(')') == []", "self.findAll(')', 1) == []", "matches(self, ')')"]
     {
-        let refusal = env.compile(expression).unwrap_err().refusal();
-        assert!(refusal.starts_with("program instantiation failed: error parsing regexp: "), "{expression}: {refusal}");
+        let error_of = env.compile(expression).unwrap_err().refusal();
+        assert!(
+            error_of.starts_with("program instantiation failed: error parsing regexp: "),
+            "{expression}: {error_of}"
+        );
     }
     assert!(env.compile("self.find(self + ')') == ''").is_ok());
     assert!(env.compile("a").unwrap_err().refusal().starts_with("compilation failed: ERROR: "));
@@ -112,7 +115,7 @@ fn patterns_that_are_written_out_are_read_beforehand() {
 
 /// The position is marked, with wide markers under wide characters.
 #[test]
-fn the_place_is_shown() {
+fn errors_show_their_position() {
     let shown = |expression: &str| Env::kubernetes().compile(expression).unwrap_err().to_string();
     assert_eq!(
         shown("a/b").lines().take(3).collect::<Vec<_>>(),
@@ -123,7 +126,7 @@ fn the_place_is_shown() {
 
 /// No input overflows the parser's stack.
 #[test]
-fn what_is_too_deep_is_refused() {
+fn deep_nesting_is_rejected() {
     for expression in
         ["(".repeat(60_000), "[".repeat(60_000), "1+".repeat(40_000) + "1", "a".to_owned() + &".b".repeat(40_000)]
     {
@@ -160,7 +163,7 @@ fn types_do_not_double() {
 
 /// Every copy that a macro makes has a large type.
 #[test]
-fn large_types_are_not_written_down_again_and_again() {
+fn large_types_stay_shared() {
     let repeated = |list: &str| {
         let deep = list.to_owned() + &".map(a, [a])".repeat(100);
         let (many, twice) = (["x"; 100].join(", "), ".optMap(v, v)".repeat(10));

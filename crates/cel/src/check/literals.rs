@@ -64,12 +64,12 @@ pub(crate) fn patterns(expr: &Expr) -> Result<(), Error> {
 
 /// Reports where a format does not match its arguments.
 fn format_fits(at: u32, format: &str, args: &[Item], issues: &mut Issues) {
-    let mut asked = 0;
+    let mut clauses = 0;
     for piece in library::formatting::pieces(format, args.len()) {
         match piece {
             Ok(Piece::Text(_)) => {}
             Ok(Piece::Argument(index, clause)) => {
-                asked = index + 1;
+                clauses = index + 1;
                 if let Some((arg, why)) = args.get(index).and_then(|arg| Some((arg, clause.refuses(&arg.value.ty)?))) {
                     return issues.add(arg.value.at, why);
                 }
@@ -77,9 +77,9 @@ fn format_fits(at: u32, format: &str, args: &[Item], issues: &mut Issues) {
             Err(why) => return issues.add(at, why),
         }
     }
-    if args.len() > asked {
+    if args.len() > clauses {
         let given = args.len();
-        issues.add(at, format!("too many arguments supplied to string.format (expected {asked}, got {given})"));
+        issues.add(at, format!("too many arguments supplied to string.format (expected {clauses}, got {given})"));
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn check(env: &Env, source: &str, expr: &mut Expr) -> Result<(), Issu
     let mut checker = Checker { env, scopes: Vec::new(), types: Unifier::default(), issues: Issues::new(source) };
     checker.expr(expr);
     checker.close(expr);
-    if checker.types.gave_up() {
+    if checker.types.exceeded_limit() {
         checker.issues.add_general("expression is too complex: its types are too large");
     }
     if checker.issues.is_empty() {

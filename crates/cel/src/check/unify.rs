@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::types::Type;
 
 /// The maximum number of type nodes built for one expression; far more than any real expression needs.
-const MOST: usize = 1_000_000;
+const MAX_TYPE_NODES: usize = 1_000_000;
 
 /// The substitutions of type variables.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl Unifier {
     /// Whether each `from` type is assignable to its `to` type. The substitutions are retained on success.
     pub(super) fn assignable<'t>(&mut self, pairs: impl IntoIterator<Item = (&'t Type, &'t Type)>) -> bool {
         self.journal.clear();
-        if pairs.into_iter().all(|(from, to)| self.goes(from, to)) {
+        if pairs.into_iter().all(|(from, to)| self.is_assignable(from, to)) {
             return true;
         }
         while let Some((name, before)) = self.journal.pop() {
@@ -49,14 +49,14 @@ impl Unifier {
     }
 
     /// Whether the types exceeded the size limit, leaving some unresolved.
-    pub(super) fn gave_up(&self) -> bool {
-        self.made.get() > MOST
+    pub(super) fn exceeded_limit(&self) -> bool {
+        self.made.get() > MAX_TYPE_NODES
     }
 
     /// Like [`Self::resolve`], but returns `None` if nothing changes, so that the type stays shared. Macros can repeat
     /// an expression with a large type a hundred thousand times.
     fn changed(&self, ty: &Type, close: bool) -> Option<Type> {
-        if self.gave_up() {
+        if self.exceeded_limit() {
             return None;
         }
         let made = match ty {
@@ -112,38 +112,38 @@ impl Unifier {
         self.journal.push((name.clone(), before));
     }
 
-    fn goes(&mut self, from: &Type, to: &Type) -> bool {
+    fn is_assignable(&mut self, from: &Type, to: &Type) -> bool {
         if let Type::Param(name) = to {
-            match self.stands_for(from, to, name) {
+            match self.try_bind(from, to, name) {
                 Fit::Yes => return true,
                 Fit::KnownOtherwise => return false,
                 Fit::No => {}
             }
         }
         if let Type::Param(name) = from {
-            return self.stands_for(to, from, name) == Fit::Yes;
+            return self.try_bind(to, from, name) == Fit::Yes;
         }
         match (from, to) {
             (a, b) if a.is_dyn_or_error() || b.is_dyn_or_error() => true,
             (Type::Null, other) | (other, Type::Null) => nullable(other),
             (Type::Type(_), Type::Type(_)) => true,
-            (Type::List(a), Type::List(b)) => self.goes(a, b),
+            (Type::List(a), Type::List(b)) => self.is_assignable(a, b),
             (Type::Map(a, x), Type::Map(b, y)) => {
                 let keys = match (self.flat(a), self.flat(b)) {
-                    (Some(a), Some(b)) => self.goes(&a, &b),
-                    _ => self.goes(a, b),
+                    (Some(a), Some(b)) => self.is_assignable(&a, &b),
+                    _ => self.is_assignable(a, b),
                 };
-                keys && self.goes(x, y)
+                keys && self.is_assignable(x, y)
             }
             (Type::Opaque(a, x), Type::Opaque(b, y)) => {
-                a == b && x.len() == y.len() && x.iter().zip(y.iter()).all(|(x, y)| self.goes(x, y))
+                a == b && x.len() == y.len() && x.iter().zip(y.iter()).all(|(x, y)| self.is_assignable(x, y))
             }
             (a, b) => a == b,
         }
     }
 
     /// Whether the type parameter `param`, called `name`, can be bound to `ty`.
-    fn stands_for(&mut self, ty: &Type, param: &Type, name: &Arc<str>) -> Fit {
+    fn try_bind(&mut self, ty: &Type, param: &Type, name: &Arc<str>) -> Fit {
         if ty == param {
             return Fit::Yes;
         }
@@ -157,7 +157,7 @@ impl Unifier {
         if *ty == known {
             return Fit::Yes;
         }
-        if !self.goes(ty, &known) {
+        if !self.is_assignable(ty, &known) {
             return Fit::KnownOtherwise;
         }
         let general = most_general(ty, &known).clone();
@@ -200,18 +200,18 @@ fn nullable(ty: &Type) -> bool {
 
 /// The more general of two compatible types.
 pub(super) fn most_general<'t>(a: &'t Type, b: &'t Type) -> &'t Type {
-    if says_less(a, b) { a } else { b }
+    if is_less_specific(a, b) { a } else { b }
 }
 
-fn says_less(a: &Type, b: &Type) -> bool {
+fn is_less_specific(a: &Type, b: &Type) -> bool {
     match (a, b) {
         (Type::Dyn | Type::Param(_), _) => true,
         (_, Type::Dyn | Type::Param(_)) => false,
         (Type::Opaque(a, x), Type::Opaque(b, y)) => {
-            a == b && x.len() == y.len() && x.iter().zip(y.iter()).all(|(x, y)| says_less(x, y))
+            a == b && x.len() == y.len() && x.iter().zip(y.iter()).all(|(x, y)| is_less_specific(x, y))
         }
-        (Type::List(a), Type::List(b)) => says_less(a, b),
-        (Type::Map(a, x), Type::Map(b, y)) => says_less(a, b) && says_less(x, y),
+        (Type::List(a), Type::List(b)) => is_less_specific(a, b),
+        (Type::Map(a, x), Type::Map(b, y)) => is_less_specific(a, b) && is_less_specific(x, y),
         (Type::Type(_), Type::Type(_)) => true,
         (a, b) => a == b,
     }

@@ -11,7 +11,7 @@ const ACCUMULATOR: &str = "@result";
 const UNUSED: &str = "#unused";
 
 /// An error in a macro's arguments, with its position.
-type Complaint = (u32, String);
+type MacroError = (u32, String);
 
 /// Builds the call `name(args)` or `target.name(args)` at `at`, and expands it if it is a macro.
 pub(super) fn expand(
@@ -20,14 +20,14 @@ pub(super) fn expand(
     target: Option<Expr>,
     mut args: Vec<Expr>,
     binds: bool,
-) -> Result<Expr, Complaint> {
+) -> Result<Expr, MacroError> {
     let Some(target) = target else {
         return match (name, args.len()) {
             ("has", 1) => has(at, args.remove(0)),
             _ => Ok(Expr::call(at, name, args)),
         };
     };
-    let make = Maker { at, target, args };
+    let make = Expander { at, target, args };
     match (name, make.args.len()) {
         ("all" | "exists" | "exists_one" | "existsOne", 2 | 3) => make.quantifier(name),
         ("map", 2 | 3) | ("filter", 2) => make.one_variable_list(name == "filter"),
@@ -43,7 +43,7 @@ pub(super) fn expand(
 }
 
 /// `has(a.b)`: whether the field is present.
-fn has(at: u32, arg: Expr) -> Result<Expr, Complaint> {
+fn has(at: u32, arg: Expr) -> Result<Expr, MacroError> {
     match arg.kind {
         Kind::Select { operand, field, how: Access::Value } => {
             Ok(Expr::new(at, Kind::Select { operand, field, how: Access::Has }))
@@ -52,13 +52,13 @@ fn has(at: u32, arg: Expr) -> Result<Expr, Complaint> {
     }
 }
 
-struct Maker {
+struct Expander {
     at: u32,
     target: Expr,
     args: Vec<Expr>,
 }
 
-impl Maker {
+impl Expander {
     fn call(&self, function: &str, args: Vec<Expr>) -> Expr {
         Expr::call(self.at, function, args)
     }
@@ -76,10 +76,10 @@ impl Maker {
     }
 
     /// The one or two variable names at the start of the arguments.
-    fn variables(&mut self, count: usize, complaint: &str) -> Result<(Arc<str>, Option<Arc<str>>), Complaint> {
+    fn variables(&mut self, count: usize, message: &str) -> Result<(Arc<str>, Option<Arc<str>>), MacroError> {
         let mut names = Vec::with_capacity(count);
         for arg in self.args.drain(..count) {
-            let Kind::Ident(name) = arg.kind else { return Err((arg.at, complaint.to_owned())) };
+            let Kind::Ident(name) = arg.kind else { return Err((arg.at, message.to_owned())) };
             if &*name == "__result__" || &*name == ACCUMULATOR {
                 return Err((arg.at, "iteration variable overwrites accumulator variable".to_owned()));
             }
@@ -114,19 +114,19 @@ impl Maker {
         Expr::new(self.at, Kind::Fold(Box::new(fold)))
     }
 
-    fn quantifier(mut self, name: &str) -> Result<Expr, Complaint> {
+    fn quantifier(mut self, name: &str) -> Result<Expr, MacroError> {
         let count = self.args.len() - 1;
         let names = self.variables(count, "argument must be a simple name")?;
         let (_, test) = self.filter_and_last();
-        let go_on = |this: &Self, value| this.call(operator::NOT_STRICTLY_FALSE, vec![value]);
+        let keep_looping = |this: &Self, value| this.call(operator::NOT_STRICTLY_FALSE, vec![value]);
         let (init, condition, step, result) = match name {
             "all" => {
-                let condition = go_on(&self, self.accumulator());
+                let condition = keep_looping(&self, self.accumulator());
                 let step = self.call(operator::AND, vec![self.accumulator(), test]);
                 (self.literal(true), condition, step, self.accumulator())
             }
             "exists" => {
-                let condition = go_on(&self, self.call(operator::NOT, vec![self.accumulator()]));
+                let condition = keep_looping(&self, self.call(operator::NOT, vec![self.accumulator()]));
                 let step = self.call(operator::OR, vec![self.accumulator(), test]);
                 (self.literal(false), condition, step, self.accumulator())
             }
@@ -141,7 +141,7 @@ impl Maker {
     }
 
     /// `map` and `filter`.
-    fn one_variable_list(mut self, keeps: bool) -> Result<Expr, Complaint> {
+    fn one_variable_list(mut self, keeps: bool) -> Result<Expr, MacroError> {
         let names = self.variables(1, "argument is not an identifier")?;
         let (filter, last) = self.filter_and_last();
         let (filter, item) = if keeps { (Some(last), Expr::ident(self.at, &names.0)) } else { (filter, last) };
@@ -152,7 +152,7 @@ impl Maker {
     }
 
     /// `transformList`, `transformMap` and `transformMapEntry`.
-    fn two_variables(mut self, name: &str) -> Result<Expr, Complaint> {
+    fn two_variables(mut self, name: &str) -> Result<Expr, MacroError> {
         let names = self.variables(2, "argument must be a simple name")?;
         let (filter, last) = self.filter_and_last();
         let empty =
@@ -170,9 +170,9 @@ impl Maker {
     }
 
     /// `optMap` and `optFlatMap`: transforms an optional's value, if it has one.
-    fn optional(mut self, name: &str) -> Result<Expr, Complaint> {
-        let complaint = format!("{name}() variable name must be a simple identifier");
-        let (variable, _) = self.variables(1, &complaint)?;
+    fn optional(mut self, name: &str) -> Result<Expr, MacroError> {
+        let message = format!("{name}() variable name must be a simple identifier");
+        let (variable, _) = self.variables(1, &message)?;
         let (_, inside) = self.filter_and_last();
         let value = Expr::method(self.at, "value", self.target.clone(), Vec::new());
         let mut result = self.bind(&variable, value, inside);
@@ -184,7 +184,7 @@ impl Maker {
         Ok(self.call(operator::IF, vec![has_value, result, none]))
     }
 
-    fn sort_by(mut self) -> Result<Expr, Complaint> {
+    fn sort_by(mut self) -> Result<Expr, MacroError> {
         const INPUT: &str = "@__sortBy_input__";
         if matches!(self.target.kind, Kind::Literal(_) | Kind::Map(_) | Kind::Struct { .. }) {
             let what = "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
@@ -199,7 +199,7 @@ impl Maker {
     }
 
     /// `cel.bind(name, value, result)`
-    fn named_value(mut self) -> Result<Expr, Complaint> {
+    fn named_value(mut self) -> Result<Expr, MacroError> {
         let (name, _) = self.variables(1, "cel.bind() variable names must be simple identifiers")?;
         let (value, result) = self.filter_and_last();
         let value = value.unwrap_or_else(|| self.literal(false));

@@ -18,7 +18,7 @@ pub(crate) const MAX_HEIGHT: u16 = 2 * MAX_DEPTH;
 /// The maximum number of nodes. Macros duplicate parts of the source.
 const MAX_NODES: u32 = 250_000;
 /// The tokens that can start an expression, as listed in messages.
-const BEGINNINGS: &str =
+const FIRST_TOKENS: &str =
     "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 /// Reserved words, which cannot name a variable.
 const RESERVED: [&str; 17] = [
@@ -316,13 +316,13 @@ impl<'a> Parser<'a> {
     fn no_expression(&mut self) -> Result<Expr, Stop> {
         let word = self.take();
         if word.token != Token::End && self.word().begins_expression() {
-            self.syntax(word.at, format!("extraneous input '{}' expecting {BEGINNINGS}", word.text));
+            self.syntax(word.at, format!("extraneous input '{}' expecting {FIRST_TOKENS}", word.text));
             return self.primary();
         }
-        let stop = self.syntax(word.at, format!("mismatched input '{}' expecting {BEGINNINGS}", word.text));
+        let stop = self.syntax(word.at, format!("mismatched input '{}' expecting {FIRST_TOKENS}", word.text));
         let end = self.word();
         if word.token != Token::End && end.token == Token::End {
-            self.syntax(end.at, format!("mismatched input '<EOF>' expecting {BEGINNINGS}"));
+            self.syntax(end.at, format!("mismatched input '<EOF>' expecting {FIRST_TOKENS}"));
         }
         Err(stop)
     }
@@ -408,7 +408,7 @@ impl<'a> Parser<'a> {
         let mut entries = Vec::new();
         while self.accept("}").is_none() {
             if self.word().token == Token::End {
-                let expected = BEGINNINGS.replacen("'(', '.', '-', '!', ", "'}', '(', '.', ',', '-', '!', '?', ", 1);
+                let expected = FIRST_TOKENS.replacen("'(', '.', '-', '!', ", "'}', '(', '.', ',', '-', '!', '?', ", 1);
                 return Err(self.syntax(self.word().at, format!("mismatched input '<EOF>' expecting {expected}")));
             }
             let optional = self.accept("?").is_some();
@@ -455,7 +455,7 @@ impl<'a> Parser<'a> {
                 bytes.and_then(|b| String::from_utf8(b).map_err(|_| "invalid unicode code point")).map(Value::string)
             }
             Token::Bytes => unquote(&text[1..], true).map(|bytes| Value::Bytes(bytes.into())),
-            _ => return Err(self.syntax(number.at, format!("mismatched input '{text}' expecting {BEGINNINGS}"))),
+            _ => return Err(self.syntax(number.at, format!("mismatched input '{text}' expecting {FIRST_TOKENS}"))),
         };
         Ok(Expr::literal(
             word.at,

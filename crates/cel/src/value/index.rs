@@ -94,9 +94,9 @@ impl Value {
         let mut hasher = DefaultHasher::new();
         match self {
             Self::Bool(value) => value.hash(&mut hasher),
-            Self::Int(value) => worth(*value as f64).hash(&mut hasher),
-            Self::Uint(value) => worth(*value as f64).hash(&mut hasher),
-            Self::Double(value) => worth(*value).hash(&mut hasher),
+            Self::Int(value) => value_bits(*value as f64).hash(&mut hasher),
+            Self::Uint(value) => value_bits(*value as f64).hash(&mut hasher),
+            Self::Double(value) => value_bits(*value).hash(&mut hasher),
             Self::String(text) => text.hash(&mut hasher),
             Self::Bytes(bytes) => bytes.hash(&mut hasher),
             Self::Duration(nanoseconds) => nanoseconds.hash(&mut hasher),
@@ -122,7 +122,7 @@ impl Value {
 }
 
 /// The bits of a number's value, regardless of its type. Both zeros give the same bits.
-fn worth(number: f64) -> u64 {
+fn value_bits(number: f64) -> u64 {
     (number + 0.0).to_bits()
 }
 
@@ -162,9 +162,9 @@ mod tests {
 
     /// The lists are as long as a request allows, and their elements cannot be map keys.
     #[test]
-    fn long_lists_are_compared_and_joined_within_a_moment() {
+    fn long_lists_are_compared_and_joined_quickly() {
         const MANY: i64 = 100_000;
-        let begun = Instant::now();
+        let started = Instant::now();
         for kind in [ListKind::Set, ListKind::Map([Arc::<str>::from("name")].into_iter().collect())] {
             let all = |numbers: &mut dyn Iterator<Item = i64>| {
                 List::of_kind(numbers.map(|i| object(i, "")).collect(), kind.clone())
@@ -174,6 +174,6 @@ mod tests {
             assert!(!Value::List(up.clone()).equals(&Value::List(all(&mut (1..=MANY)))));
             assert_eq!(up.plus(&down).len() as i64, MANY);
         }
-        assert!(begun.elapsed() < Duration::from_secs(30));
+        assert!(started.elapsed() < Duration::from_secs(30));
     }
 }

@@ -239,7 +239,7 @@ mod tests {
 
     /// As upstream, each concatenation costs one, however often it is repeated.
     #[test]
-    fn a_sum_of_long_lists_is_no_copy() {
+    fn concatenating_long_lists_does_not_copy() {
         let long = numbers(1000);
         let sum = long.clone().plus(&long).plus(&numbers(1));
         assert_eq!(sum.len(), 2001);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_do_not_nest_without_end() {
+    fn concatenation_depth_is_bounded() {
         let (long, one) = (numbers(1000), numbers(1));
         let mut sum = long.clone();
         for i in 1..=1000 {

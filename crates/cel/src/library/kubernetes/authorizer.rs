@@ -120,27 +120,29 @@ const SELECTOR: Price = |sizes| {
 };
 
 pub(super) fn functions() -> Vec<Function> {
-    let say: [(&'static str, &'static str, &'static str, Body); 6] = [
-        (AUTHORIZER, "group", GROUP, |args, _| said(args, GROUP, |question, text| question.group = text)),
+    let setters: [(&'static str, &'static str, &'static str, Body); 6] = [
+        (AUTHORIZER, "group", GROUP, |args, _| with_attribute(args, GROUP, |question, text| question.group = text)),
         (RESOURCE, "subresource", RESOURCE, |args, _| {
-            said(args, RESOURCE, |question, text| question.subresource = text)
+            with_attribute(args, RESOURCE, |question, text| question.subresource = text)
         }),
-        (RESOURCE, "namespace", RESOURCE, |args, _| said(args, RESOURCE, |question, text| question.namespace = text)),
-        (RESOURCE, "name", RESOURCE, |args, _| said(args, RESOURCE, |question, text| question.name = text)),
+        (RESOURCE, "namespace", RESOURCE, |args, _| {
+            with_attribute(args, RESOURCE, |question, text| question.namespace = text)
+        }),
+        (RESOURCE, "name", RESOURCE, |args, _| with_attribute(args, RESOURCE, |question, text| question.name = text)),
         (AUTHORIZER, "path", PATH, |args, _| {
             not_empty(args, "path must not be empty")?;
-            said(args, PATH, |question, text| question.path = Some(text))
+            with_attribute(args, PATH, |question, text| question.path = Some(text))
         }),
         (GROUP, "resource", RESOURCE, |args, _| {
             not_empty(args, "resource must not be empty")?;
-            said(args, RESOURCE, |question, text| question.resource = text)
+            with_attribute(args, RESOURCE, |question, text| question.resource = text)
         }),
     ];
-    let ask = |function: Function, of| {
+    let add_check = |function: Function, of| {
         function.member(&[Type::opaque(of), Type::String], Type::opaque(DECISION), check).priced(|_| 350_000)
     };
     let resource = Type::opaque(RESOURCE);
-    let answer = [Type::opaque(DECISION)];
+    let decision_type = [Type::opaque(DECISION)];
     let mut functions = vec![
         Function::new("serviceAccount").member(
             &[authorizer_type(), Type::String, Type::String],
@@ -149,35 +151,38 @@ pub(super) fn functions() -> Vec<Function> {
         ),
         Function::new("fieldSelector")
             .member(&[resource.clone(), Type::String], resource.clone(), |args, _| {
-                said(args, RESOURCE, |question, text| question.field_selector = text)
+                with_attribute(args, RESOURCE, |question, text| question.field_selector = text)
             })
             .priced(SELECTOR),
         Function::new("labelSelector")
             .member(&[resource.clone(), Type::String], resource, |args, _| {
-                said(args, RESOURCE, |question, text| question.label_selector = text)
+                with_attribute(args, RESOURCE, |question, text| question.label_selector = text)
             })
             .priced(SELECTOR),
-        ask(ask(Function::new("check"), PATH), RESOURCE),
-        Function::new("allowed").member(&answer, Type::Bool, |args, _| of(args, |answer| answer.allowed.into())),
-        Function::new("reason")
-            .member(&answer, Type::String, |args, _| of(args, |answer| Value::string(&*answer.reason))),
-        Function::new("errored")
-            .member(&answer, Type::Bool, |args, _| of(args, |answer| answer.error.is_some().into())),
-        Function::new("error").member(&answer, Type::String, |args, _| {
-            of(args, |answer| Value::string(answer.error.as_deref().unwrap_or("")))
+        add_check(add_check(Function::new("check"), PATH), RESOURCE),
+        Function::new("allowed")
+            .member(&decision_type, Type::Bool, |args, _| of(args, |decision_type| decision_type.allowed.into())),
+        Function::new("reason").member(&decision_type, Type::String, |args, _| {
+            of(args, |decision_type| Value::string(&*decision_type.reason))
+        }),
+        Function::new("errored").member(&decision_type, Type::Bool, |args, _| {
+            of(args, |decision_type| decision_type.error.is_some().into())
+        }),
+        Function::new("error").member(&decision_type, Type::String, |args, _| {
+            of(args, |decision_type| Value::string(decision_type.error.as_deref().unwrap_or("")))
         }),
     ];
-    functions.extend(say.into_iter().map(|(of, name, makes, body)| {
+    functions.extend(setters.into_iter().map(|(of, name, makes, body)| {
         Function::new(name).member(&[Type::opaque(of), Type::String], Type::opaque(makes), body)
     }));
     functions
 }
 
 /// Returns the check with one more attribute set.
-fn said(args: &[Value], stage: &'static str, say: fn(&mut Question, String)) -> Result<Value, Error> {
+fn with_attribute(args: &[Value], stage: &'static str, set: fn(&mut Question, String)) -> Result<Value, Error> {
     let [check, Value::String(text)] = args else { return Err(Error::no_such_overload()) };
     let mut check = Check { stage, ..check.as_opaque::<Check>()?.clone() };
-    say(&mut check.question, text.to_string());
+    set(&mut check.question, text.to_string());
     Ok(Value::opaque(check))
 }
 
@@ -209,7 +214,7 @@ fn check(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
 
 fn of(args: &[Value], part: fn(&Answer) -> Value) -> Result<Value, Error> {
     match args {
-        [answer] => Ok(part(answer.as_opaque()?)),
+        [decision_type] => Ok(part(decision_type.as_opaque()?)),
         _ => Err(Error::no_such_overload()),
     }
 }

@@ -46,7 +46,7 @@ impl Cidr {
             Some((address, bits)) => Ok(Self { address, bits }),
             None => {
                 let parsing = "network address parse error during conversion from string";
-                Err(wrong(format!("{parsing}: netip.ParsePrefix({}): {}", quote(text), why_not(text))))
+                Err(wrong(format!("{parsing}: netip.ParsePrefix({}): {}", quote(text), parse_error(text))))
             }
         }
     }
@@ -57,9 +57,9 @@ impl Cidr {
 }
 
 /// Go's error for an invalid CIDR.
-fn why_not(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     let Some((address, bits)) = text.rsplit_once('/') else { return "no '/'".to_owned() };
-    let Ok(parsed) = address.parse::<IpAddr>() else { return ip::why_not(address) };
+    let Ok(parsed) = address.parse::<IpAddr>() else { return ip::parse_error(address) };
     let well_formed =
         !bits.is_empty() && bits.bytes().all(|b| b.is_ascii_digit()) && (bits == "0" || !bits.starts_with('0'));
     let most = if parsed.is_ipv4() { 32 } else { 128 };

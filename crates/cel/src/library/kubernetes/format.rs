@@ -16,7 +16,7 @@ const NAME: &str = "kubernetes.NamedFormat";
 /// The form of a UUID.
 const UUID: &str = "(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{12}$";
 /// The maximum pattern length that estimates assume.
-const LONGEST: u64 = 128;
+const MAX_PATTERN_LENGTH: u64 = 128;
 
 /// A named string format.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ static FORMATS: [Format; 13] = [
 ];
 
 /// Each returns the format at the same index.
-const MAKERS: [Body; 13] = [
+const CONSTRUCTORS: [Body; 13] = [
     make::<0>, make::<1>, make::<2>, make::<3>, make::<4>, make::<5>, make::<6>, make::<7>, make::<8>, make::<9>,
     make::<10>, make::<11>, make::<12>,
 ];
@@ -134,12 +134,12 @@ pub(super) fn functions() -> Vec<Function> {
             .estimated(|known| {
                 let text = known.get(1).map_or(u64::MAX, |text| text.size.max);
                 let least = known.get(1).map_or(0, |text| text.size.min);
-                let cost = |size| price::traverse(size).saturating_mul(LONGEST / 4);
+                let cost = |size| price::traverse(size).saturating_mul(MAX_PATTERN_LENGTH / 4);
                 (crate::estimate::Range { min: cost(least), max: cost(text) }, None)
             }),
     ];
-    let makers = FORMATS.iter().zip(MAKERS);
-    functions.extend(makers.map(|(made, maker)| Function::new(made.call).global(&[], format.clone(), maker)));
+    let constructors = FORMATS.iter().zip(CONSTRUCTORS);
+    functions.extend(constructors.map(|(made, maker)| Function::new(made.call).global(&[], format.clone(), maker)));
     functions
 }
 

@@ -84,14 +84,14 @@ pub(super) fn parse(text: &str) -> Result<IpAddr, Error> {
         }
         Ok(ip) => Ok(ip),
         Err(_) => {
-            let why = why_not(text);
+            let why = parse_error(text);
             Err(Error::evaluate(format!("IP Address {quoted} parse error during conversion from string: {why}")))
         }
     }
 }
 
 /// Go's error for an invalid address.
-pub(super) fn why_not(text: &str) -> String {
+pub(super) fn parse_error(text: &str) -> String {
     let why = match text.find(['.', ':', '%']) {
         None => "unable to parse IP".to_owned(),
         Some(at) if text[at..].starts_with('%') => "missing IPv6 address".to_owned(),
@@ -153,6 +153,6 @@ fn is_link_local_unicast(ip: &IpAddr) -> bool {
 
 /// Private addresses are global here, as in Go.
 fn is_global_unicast(ip: &IpAddr) -> bool {
-    let everyone = matches!(ip, IpAddr::V4(ip) if ip.is_broadcast());
-    !(everyone || ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || is_link_local_unicast(ip))
+    let is_broadcast = matches!(ip, IpAddr::V4(ip) if ip.is_broadcast());
+    !(is_broadcast || ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || is_link_local_unicast(ip))
 }

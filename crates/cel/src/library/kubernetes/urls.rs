@@ -136,8 +136,8 @@ fn parse(text: &str) -> Result<Url, String> {
         let end = after.find('/').unwrap_or(after.len());
         let (authority, after) = after.split_at(end);
         let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-        let is_fine = |b: u8| b.is_ascii_alphanumeric() || b"-._:~!$&'()*+,;=%@".contains(&b);
-        if !user.bytes().all(is_fine) {
+        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-._:~!$&'()*+,;=%@".contains(&b);
+        if !user.bytes().all(is_allowed) {
             return Err("net/url: invalid userinfo".to_owned());
         }
         unescape(user, Component::Path)?;
