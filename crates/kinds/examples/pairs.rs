@@ -1,4 +1,4 @@
-//! Checks the codec against recorded pairs of JSON and protobuf, in both directions. `pairs FOLDER` prints `NAME/write`
+//! Checks the codec against recorded pairs of JSON and protobuf, in both directions. `pairs DIRECTORY` prints `NAME/write`
 //! if the JSON encodes to the recorded bytes, and `NAME/read` if the bytes decode to the recorded JSON. `cargo xtask
 //! golden` runs it.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool speaks to its user")]
@@ -14,29 +14,29 @@ use trireme_machinery::schema::decode::{Strictness, normalise};
 use trireme_machinery::schema::{Schema, TypeId};
 
 fn main() -> ExitCode {
-    let folder = std::env::args().nth(1).unwrap_or_default();
-    match hold_all(Path::new(&folder)) {
+    let directory = std::env::args().nth(1).unwrap_or_default();
+    match check_all(Path::new(&directory)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("pairs: {folder}: {error}");
+            eprintln!("pairs: {directory}: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn hold_all(folder: &Path) -> Result<(), Box<dyn Error>> {
-    for entry in std::fs::read_dir(folder)? {
+fn check_all(directory: &Path) -> Result<(), Box<dyn Error>> {
+    for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         if path.extension().is_some_and(|extension| extension == "pb") {
             let json = serde_json::from_slice(&std::fs::read(path.with_extension("json"))?)?;
-            hold(&name, json, &std::fs::read(&path)?);
+            check_pair(&name, json, &std::fs::read(&path)?);
         }
     }
     Ok(())
 }
 
-fn hold(name: &str, json: Value, message: &[u8]) {
+fn check_pair(name: &str, json: Value, message: &[u8]) {
     let registry = Registry::builtin();
     let schema = registry.schema();
     let (api_version, kind) =
@@ -49,13 +49,13 @@ fn hold(name: &str, json: Value, message: &[u8]) {
     let written = protobuf::body(api_version, kind, |writer| {
         writer.message(schema, ty, &mut serde_json::Deserializer::from_str(&text));
     });
-    tell(name, "write", written == message, || first_difference(&written, message));
+    report(name, "write", written == message, || first_difference(&written, message));
     let read = read(schema, ty, message);
     let wanted = normal(schema, ty, json);
-    tell(name, "read", read.is_some() && read == wanted, || format!("{read:?}\n  and not {wanted:?}"));
+    report(name, "read", read.is_some() && read == wanted, || format!("{read:?}\n  and not {wanted:?}"));
 }
 
-fn tell(name: &str, direction: &str, matches: bool, why: impl FnOnce() -> String) {
+fn report(name: &str, direction: &str, matches: bool, why: impl FnOnce() -> String) {
     if matches {
         println!("{name}/{direction}");
     } else {

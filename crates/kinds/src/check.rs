@@ -95,7 +95,7 @@ impl<'a> Node<'a> {
         self.value.get(key).is_none_or(trireme_machinery::schema::zero::is_empty)
     }
 
-    // === what is said of most fields ===
+    // === common checks ===
 
     /// The field must not be empty.
     pub(crate) fn required(&self, key: &str, errors: &mut ErrorList) -> bool {
@@ -232,12 +232,12 @@ impl<'a> Node<'a> {
 
 /// The name must be a valid CSI driver name.
 pub(crate) fn csi_driver(name: &str, at: &Path, errors: &mut ErrorList) {
-    const MOST: usize = 63;
+    const MAX_DRIVER_NAME: usize = 63;
     if name.is_empty() {
         return errors.push(field::required(at, ""));
     }
-    if name.len() > MOST {
-        errors.push(field::too_long(at, MOST));
+    if name.len() > MAX_DRIVER_NAME {
+        errors.push(field::too_long(at, MAX_DRIVER_NAME));
     }
     errors.extend(names::is_dns1123_subdomain(&name.to_lowercase()).into_iter().map(|m| field::invalid(at, name, m)));
 }

@@ -8,7 +8,7 @@ use trireme_machinery::schema::Schema;
 
 use crate::declared::{Check, CheckUpdate, Declared, Warn};
 use crate::disabled::Disabled;
-use crate::empties::Told;
+use crate::empties::EmptyFields;
 use crate::hooks::{Hooks, NoHooks};
 use crate::rules::{NameRule, Propagation, Rules};
 use crate::strategy::Strategy;
@@ -267,7 +267,7 @@ impl Definition {
             self.kind.hooks = Arc::new(rules);
         }
         self.kind.rules.disabled = Disabled::find(schema, self.kind.ty);
-        self.kind.rules.told = Told::find(schema, self.kind.ty);
+        self.kind.rules.told = EmptyFields::find(schema, self.kind.ty);
         Some(self.kind)
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use trireme_machinery::schema::{Schema, TypeId};
 
-use crate::places::{self, Fields, Place, Step};
+use crate::field_paths::{self, FieldLocation, Fields, Step};
 
 const STOP_SIGNAL: &str = "stopSignal";
 
@@ -43,13 +43,13 @@ const FIELDS: &[Fields] = &[
 /// The paths of such fields from the root of a kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Disabled {
-    paths: Vec<Place>,
+    paths: Vec<FieldLocation>,
 }
 
 impl Disabled {
     /// Finds the disabled fields below a type.
     pub(crate) fn find(schema: &Schema, ty: TypeId) -> Self {
-        Self { paths: places::find(schema, ty, FIELDS) }
+        Self { paths: field_paths::find(schema, ty, FIELDS) }
     }
 
     /// Drops the disabled fields from an object.

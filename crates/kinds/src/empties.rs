@@ -11,7 +11,7 @@ use serde_json::Value;
 use trireme_machinery::schema::{Schema, TypeId};
 
 use crate::Kind;
-use crate::places::{self, Fields, Place, Step};
+use crate::field_paths::{self, FieldLocation, Fields, Step};
 
 /// The metadata fields that a template may not pass on to its objects.
 const NOT_OF_TEMPLATES: &[&str] = &["metadata.finalizers", "metadata.managedFields", "metadata.ownerReferences"];
@@ -44,16 +44,16 @@ const FIELDS: &[Fields] = &[
 
 /// The paths of these fields in a kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Told {
-    places: Vec<Place>,
+pub struct EmptyFields {
+    places: Vec<FieldLocation>,
 }
 
-// === impl Told ===
+// === impl EmptyFields ===
 
-impl Told {
+impl EmptyFields {
     /// Finds the fields below a type.
     pub(crate) fn find(schema: &Schema, ty: TypeId) -> Self {
-        Self { places: places::find(schema, ty, FIELDS) }
+        Self { places: field_paths::find(schema, ty, FIELDS) }
     }
 }
 
@@ -177,7 +177,7 @@ mod tests {
 
     /// As recorded from Kubernetes 1.37.2.
     #[test]
-    fn what_may_not_be_set_may_not_be_set_to_nothing() {
+    fn forbidden_fields_are_rejected_even_if_empty() {
         let pod = |resources: Value| {
             let pod = json!({"containers": [{"name": "c", "image": "i"}], "resources": resources});
             let template = json!({"metadata": {"labels": {"app": "web"}}, "spec": pod});
@@ -273,7 +273,7 @@ mod tests {
 
     /// `ValidateConfigMapUpdate` and `ValidateSecretUpdate` of Kubernetes 1.37.2 compare with `reflect.DeepEqual`.
     #[test]
-    fn but_it_is_one_of_what_was_made_immutable() {
+    fn an_empty_map_changes_an_immutable_object() {
         for (kind, field) in [("ConfigMap", "data"), ("ConfigMap", "binaryData"), ("Secret", "data")] {
             let old = object("v1", kind, json!({"immutable": true}));
             assert_eq!(change(old.clone(), old.clone()), [""; 0]);
@@ -286,7 +286,7 @@ mod tests {
 
     /// `ValidateResourceQuotaUpdate` and `ValidateServiceCIDRUpdate` of Kubernetes 1.37.2 show the new list.
     #[test]
-    fn a_refused_change_shows_what_was_sent() {
+    fn a_rejected_change_quotes_what_was_sent() {
         let quota =
             |scopes: Value| object("v1", "ResourceQuota", json!({"spec": {"hard": {"pods": "1"}, "scopes": scopes}}));
         let why = "spec.scopes: Invalid value: []: field is immutable";

@@ -1,6 +1,6 @@
-//! The table of facts: its notation and how it becomes a schema.
+//! The schema table (`facts.txt`): its notation and its parser.
 //!
-//! A type is a line, its fields are the indented lines below it:
+//! Each type is a line, and its fields are the indented lines below it:
 //!
 //! ```text
 //! core.v1.ServicePort v1.ServicePort
@@ -8,14 +8,15 @@
 //!  protocol 2 empty v1.Protocol=string default="TCP" enum=SCTP,TCP,UDP
 //! ```
 //!
-//! A type line is the name it is published under (without `io.k8s.api.`), what Go calls it, and flags: `atomic`, and
+//! A type line has the published name (without `io.k8s.api.`), the Go name, and flags: `atomic`, and `union=field` if
+//! only one of the other fields may be set, with `field` as the discriminator (`union` if there is none).
 //! `union=field` if only one of its other fields is given, which that field names (`union` if none does).
 //!
-//! A field line is name, protobuf number, [presence](trireme_machinery::schema::Presence), type and what else is known.
+//! A field line is name, protobuf number, [presence](trireme_machinery::schema::Presence), type and attributes.
 //! A type is `bool`, `int32`, …, `@name` for an object, `[]type` for a list, `{}type` for a map, `a|b` for one of two;
-//! `name=type` says what Go calls it where that does not follow from the type. A `~` in an enumeration is a space.
-//! `in=Outer#2` tells that in Go and in protobuf the field lies in a member `Outer` with number 2, which JSON does not
-//! show; `in=#2` that it does so in protobuf alone.
+//! `name=type` gives the Go name where it cannot be derived from the type. A `~` in an enumeration is a space.
+//! `in=Outer#2` means that in Go and in protobuf the field is in an embedded struct `Outer` with number 2, which JSON
+//! inlines; `in=#2` means the same for protobuf alone.
 
 use std::collections::HashMap;
 

@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_gos() {
+    fn field_names_match_go() {
         for (json, go) in [
             ("dnsPolicy", "DNSPolicy"),
             ("seLinuxOptions", "SELinuxOptions"),
@@ -230,23 +230,23 @@ mod tests {
             {"name": "r", "exactly": {"deviceClassName": "g-dc", "allocationMode": "ExactCount", "count": 1}},
         ]}}});
         let request = r#"{"Name":"r","Exactly":{"DeviceClassName":"g-dc","Selectors":null,"AllocationMode":"ExactCount","Count":1,"AdminAccess":null,"Tolerations":null,"Capacity":null,"DerivedAttributes":null},"FirstAvailable":null}"#;
-        let told = format!(
+        let message = format!(
             r#"{{"labels":{{"a":"b"}},"Spec":{{"Devices":{{"Requests":[{request}],"Constraints":null,"Config":null}}}}}}"#
         );
-        assert_eq!(shown("resource.v1.ResourceClaimTemplateSpec", &template), told);
+        assert_eq!(shown("resource.v1.ResourceClaimTemplateSpec", &template), message);
         let none = r#"{"Spec":{"Devices":{"Requests":null,"Constraints":null,"Config":null}}}"#;
         assert_eq!(shown("resource.v1.ResourceClaimTemplateSpec", &json!({"metadata": {}, "spec": {}})), none);
     }
 
     /// As recorded from Kubernetes 1.37.2.
     #[test]
-    fn changes_are_shown_with_what_stands_around_them() {
+    fn diffs_include_context() {
         let old = json!({
             "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}, "volumeMode": "Filesystem",
         });
         let mut new = old.clone();
         new["selector"] = json!({});
-        let told = "\
+        let message = "\
 @@ -2,7 +2,7 @@
   \"AccessModes\": [
    \"ReadWriteOnce\"
@@ -257,11 +257,11 @@ mod tests {
    \"Limits\": null,
    \"Requests\": {
 ";
-        assert_eq!(difference("core.v1.PersistentVolumeClaimSpec", &old, &new), told);
+        assert_eq!(difference("core.v1.PersistentVolumeClaimSpec", &old, &new), message);
         new = old.clone();
         new["dataSource"] = json!({"kind": "", "name": ""});
         new["dataSourceRef"] = json!({"kind": "", "name": ""});
-        let told = "\
+        let message = "\
 @@ -12,7 +12,16 @@
   \"VolumeName\": \"\",
   \"StorageClassName\": null,
@@ -282,6 +282,6 @@ mod tests {
   \"VolumeAttributesClassName\": null
  }
 ";
-        assert_eq!(difference("core.v1.PersistentVolumeClaimSpec", &old, &new), told);
+        assert_eq!(difference("core.v1.PersistentVolumeClaimSpec", &old, &new), message);
     }
 }

@@ -191,18 +191,18 @@ impl Kind {
     pub fn validate_create(&self, obj: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = metadata::validate(self, obj);
         errors.extend(self.hooks.validate(obj, ctx));
-        self.told(obj, errors)
+        self.format_errors(obj, errors)
     }
 
     /// Validates an update.
     pub fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = metadata::validate_update(self, new, old);
         errors.extend(self.hooks.validate_update(new, old, ctx));
-        self.told(new, errors)
+        self.format_errors(new, errors)
     }
 
     /// Formats an object's errors as upstream reports them.
-    fn told(&self, obj: &Value, mut errors: ErrorList) -> ErrorList {
+    fn format_errors(&self, obj: &Value, mut errors: ErrorList) -> ErrorList {
         if self.custom.is_none() {
             errors.iter_mut().for_each(|error| internal::show(&self.schema, self.ty, obj, error));
         }
@@ -234,7 +234,7 @@ impl Kind {
         let Some(strategy) = self.strategies.get(subresource) else { return self.validate_update(new, old, ctx) };
         let mut errors = metadata::validate_update(self, new, old);
         errors.extend(strategy.validate(new, old, ctx));
-        self.told(new, errors)
+        self.format_errors(new, errors)
     }
 
     /// The fields that a write to this subresource does not take ownership of (upstream's `GetResetFields`).

@@ -232,8 +232,8 @@ pub(crate) fn finalizer(name: &str, at: &Path) -> ErrorList {
 }
 
 fn standard_finalizer(name: &str, at: &Path) -> Option<field::Error> {
-    let fine = name.contains('/') || matches!(name, "kubernetes" | "orphan" | "foregroundDeletion");
-    (!fine).then(|| field::invalid(at, name, "name is neither a standard finalizer name nor is it fully qualified"))
+    let is_valid = name.contains('/') || matches!(name, "kubernetes" | "orphan" | "foregroundDeletion");
+    (!is_valid).then(|| field::invalid(at, name, "name is neither a standard finalizer name nor is it fully qualified"))
 }
 
 /// Validates the finalizers of a built-in kind.

@@ -104,7 +104,7 @@ mod tests {
 
     /// Kubernetes serves Events in two groups.
     #[test]
-    fn what_is_stored_in_one_place_is_found_by_each_of_its_names() {
+    fn equivalent_kinds_share_storage() {
         let mut registry = Registry::builtin().clone();
         let equivalents = |registry: &Registry, group: &str, resource: &str| -> Vec<String> {
             let kind = registry.by_resource(group, "v1", resource).unwrap();

@@ -4,7 +4,7 @@ use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
 use crate::disabled::Disabled;
-use crate::empties::Told;
+use crate::empties::EmptyFields;
 use crate::ip;
 
 /// The name suffix reserved for admission configurations loaded from files.
@@ -76,7 +76,7 @@ pub struct Rules {
     /// Fields that are dropped when an object is written.
     pub disabled: Disabled,
     /// Lists and maps for which empty is distinguished from nil.
-    pub told: Told,
+    pub told: EmptyFields,
 }
 
 impl Default for Rules {
@@ -96,7 +96,7 @@ impl Default for Rules {
             keeps_account: false,
             standard_finalizers: false,
             disabled: Disabled::default(),
-            told: Told::default(),
+            told: EmptyFields::default(),
         }
     }
 }

@@ -42,7 +42,7 @@ fn labels(segment: &str, rule: fn(&str) -> Vec<String>, signer: &Node<'_>, error
 }
 
 /// The maximum lifetime of a signer's certificates in seconds: 91 days, or one day for Kubernetes' own signers.
-pub(crate) fn max_life(signer: &str) -> i64 {
+pub(crate) fn max_lifetime(signer: &str) -> i64 {
     let host = signer.split('/').next().unwrap_or_default();
     let days = if host == "kubernetes.io" || host.ends_with(".kubernetes.io") { 1 } else { 91 };
     days * 24 * 3600

@@ -11,7 +11,7 @@ use crate::golden::document;
 /// The registry has exactly the resources of the discovery documents, with their names, scope, verbs and subresources.
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
-fn the_registry_is_what_discovery_says() {
+fn the_registry_matches_discovery() {
     let aggregated = document("apis.aggregated-v2.json");
     let core = document("api.aggregated-v2.json");
     let mut wanted = BTreeSet::new();
@@ -89,7 +89,7 @@ fn texts(list: &Value) -> Vec<&str> {
 /// The table of facts agrees with the published schema for every published type.
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
-fn the_facts_are_what_is_published() {
+fn the_schema_table_matches_the_published_schemas() {
     let published = document("openapi.v2.json");
     let schema = Registry::builtin().schema();
     let (mut types, mut fields) = (0, 0);
@@ -139,7 +139,7 @@ fn the_facts_are_what_is_published() {
 /// Each field has a unique protobuf number. (A Table has no protobuf encoding, the apiVersion and kind of whole objects
 /// are in the envelope, and embedded structs have their own numbers.)
 #[test]
-fn protobuf_numbers_are_there_and_differ() {
+fn protobuf_numbers_are_present_and_unique() {
     for (_, ty) in Registry::builtin().schema().iter().filter(|(_, ty)| !ty.name.contains(".meta.v1.Table")) {
         let Shape::Object(object) = &ty.shape else { continue };
         let mut seen = BTreeSet::new();

@@ -5,7 +5,7 @@ use trireme_kinds::{Context, Registry};
 use trireme_machinery::schema::decode::Strictness;
 
 /// The errors for a new object, one per line.
-fn refusal(group: &str, kind: &str, mut obj: Value) -> String {
+fn errors_of(group: &str, kind: &str, mut obj: Value) -> String {
     let kind = Registry::builtin().by_kind(group, "v1", kind).unwrap();
     if obj["metadata"].is_null() {
         obj["metadata"] = json!({"name": "config"});
@@ -41,7 +41,7 @@ fn webhooks() {
     });
     let refused = |change: Value| {
         let hook = with(&good, &change);
-        refusal("admissionregistration.k8s.io", "ValidatingWebhookConfiguration", json!({"webhooks": [hook]}))
+        errors_of("admissionregistration.k8s.io", "ValidatingWebhookConfiguration", json!({"webhooks": [hook]}))
     };
     assert_eq!(refused(json!({})), "");
     let rule = |change: Value| {
@@ -176,7 +176,7 @@ fn policies_and_their_bindings() {
         "validations": [{"expression": "true"}],
     }});
     let policy = |spec: Value| {
-        refusal("admissionregistration.k8s.io", "ValidatingAdmissionPolicy", with(&good, &json!({"spec": spec})))
+        errors_of("admissionregistration.k8s.io", "ValidatingAdmissionPolicy", with(&good, &json!({"spec": spec})))
     };
     let binding = |spec: Value| {
         let good = json!({"spec": {
@@ -184,7 +184,11 @@ fn policies_and_their_bindings() {
             "paramRef": {"name": "xyzlimit-scale-setting.example.com", "parameterNotFoundAction": "Deny"},
             "validationActions": ["Deny"],
         }});
-        refusal("admissionregistration.k8s.io", "ValidatingAdmissionPolicyBinding", with(&good, &json!({"spec": spec})))
+        errors_of(
+            "admissionregistration.k8s.io",
+            "ValidatingAdmissionPolicyBinding",
+            with(&good, &json!({"spec": spec})),
+        )
     };
     assert_eq!(policy(json!({})), "");
     assert_eq!(binding(json!({})), "");
@@ -252,7 +256,7 @@ fn a_policy_does_not_mutate_what_is_deleted() {
         "reinvocationPolicy": "Never",
     }});
     assert_eq!(
-        refusal("admissionregistration.k8s.io", "MutatingAdmissionPolicy", policy),
+        errors_of("admissionregistration.k8s.io", "MutatingAdmissionPolicy", policy),
         "spec.matchConstraints.resourceRules.operations: Unsupported value: \"DELETE\": supported values: \"*\", \
          \"CONNECT\", \"CREATE\", \"UPDATE\"\n\
          spec.mutations[0].jsonPatch: Required value: must be specified when patchType is JSONPatch"
@@ -269,11 +273,11 @@ fn flow_schemas_and_priority_levels() {
         }],
     }});
     let schema =
-        |spec: Value| refusal("flowcontrol.apiserver.k8s.io", "FlowSchema", with(&good, &json!({"spec": spec})));
+        |spec: Value| errors_of("flowcontrol.apiserver.k8s.io", "FlowSchema", with(&good, &json!({"spec": spec})));
     let level = |queuing: Value| {
         let limited = json!({"nominalConcurrencyShares": 100, "limitResponse": {"type": "Queue", "queuing": queuing}});
         let level = json!({"spec": {"type": "Limited", "limited": limited}});
-        refusal("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration", level)
+        errors_of("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration", level)
     };
     assert_eq!(schema(json!({})), "");
     assert_eq!(level(json!({"queues": 128, "handSize": 5, "queueLengthLimit": 100})), "");
@@ -317,7 +321,7 @@ fn api_services() {
             "service": {"namespace": "ns", "name": "n", "port": 443},
         });
         let service = json!({"metadata": {"name": name}, "spec": with(&good, &spec)});
-        refusal("apiregistration.k8s.io", "APIService", service)
+        errors_of("apiregistration.k8s.io", "APIService", service)
     };
     assert_eq!(service("v1.example.com", json!({})), "");
     for (got, wanted) in [

@@ -60,20 +60,20 @@ mod tests {
 
     /// Follows upstream's `warningsForExcludedRules`.
     #[test]
-    fn who_names_what_is_excluded_is_told() {
-        let told = |groups: &[&str], resources: &[&str]| {
+    fn warns_about_excluded_resources() {
+        let warnings_for = |groups: &[&str], resources: &[&str]| {
             let rules = [
                 json!({"apiGroups": [""], "resources": ["pods"]}),
                 json!({"apiGroups": groups, "resources": resources}),
             ];
             warnings(&json!({"webhooks": [{"rules": rules}]}))
         };
-        let twice = told(&["authentication.k8s.io", "authentication.k8s.io"], &["tokenreviews", "pods"]);
+        let twice = warnings_for(&["authentication.k8s.io", "authentication.k8s.io"], &["tokenreviews", "pods"]);
         let why =
             "tokenreviews.authentication.k8s.io is excluded from admission webhooks; this rule will have no effect";
         assert_eq!(twice, [format!("webhooks[0].rules[1]: {why}")]);
-        assert!(told(&["*"], &["tokenreviews"]).is_empty());
-        assert!(told(&["authentication.k8s.io"], &["*"]).is_empty());
-        assert!(told(&["authorization.k8s.io"], &["tokenreviews"]).is_empty());
+        assert!(warnings_for(&["*"], &["tokenreviews"]).is_empty());
+        assert!(warnings_for(&["authentication.k8s.io"], &["*"]).is_empty());
+        assert!(warnings_for(&["authorization.k8s.io"], &["tokenreviews"]).is_empty());
     }
 }

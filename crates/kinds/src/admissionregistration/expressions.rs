@@ -245,7 +245,7 @@ mod tests {
 
     /// As recorded from Kubernetes 1.37, and as in its policy documentation.
     #[test]
-    fn expressions_fit_or_it_is_said_why() {
+    fn expressions_are_type_checked() {
         let names = Names::new(true).with_authorizer().with_patches().with_variable("environment", Type::String);
         for expression in [
             "object.spec.replicas <= params.maxReplicas",

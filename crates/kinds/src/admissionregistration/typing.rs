@@ -15,7 +15,7 @@ use crate::check::Node;
 use crate::{Kind, Registry};
 
 /// The maximum number of kinds to check.
-const MOST: usize = 10;
+const MAX_KINDS: usize = 10;
 
 /// A type-checking warning about an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub fn warnings(policy: &Value, kinds: &Registry) -> Vec<Warning> {
         let (group, version) = trireme_machinery::gvk::split_api_version(param.str("apiVersion"));
         kinds.by_kind(group, version, param.str("kind")).map_or(Type::Dyn, |kind| type_of(&kind))
     });
-    let checked: Vec<(String, Names)> = meant(&spec, kinds)
+    let checked: Vec<(String, Names)> = matched_kinds(&spec, kinds)
         .iter()
         .map(|kind| {
             let mut names = Names::new(param.is_some()).with_authorizer().with_types(&type_of(kind), param.as_ref());
@@ -76,7 +76,7 @@ pub fn groups(policy: &Value) -> Vec<String> {
 }
 
 /// The kinds that a policy's rules name explicitly, in order.
-fn meant(spec: &Node<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
+fn matched_kinds(spec: &Node<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
     let mut found: BTreeMap<(String, String, String), Arc<Kind>> = BTreeMap::new();
     for rule in spec.get("matchConstraints").list("resourceRules") {
         let [groups, versions, mut resources] = ["apiGroups", "apiVersions", "resources"].map(|key| texts(&rule, key));
@@ -92,7 +92,7 @@ fn meant(spec: &Node<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
             }
         }
     }
-    found.into_values().take(MOST).collect()
+    found.into_values().take(MAX_KINDS).collect()
 }
 
 fn texts(node: &Node<'_>, key: &str) -> Vec<String> {
@@ -164,7 +164,7 @@ mod tests {
 
     /// The examples from the policy documentation and from the conformance test.
     #[test]
-    fn what_does_not_fit_is_told_for_each_kind() {
+    fn type_errors_are_reported_per_kind() {
         let validations = json!([
             {"expression": "object.spec.replicas > 1"},
             {"expression": "object.replicas > 1"},
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_anything_is_not_looked_at() {
+    fn wildcard_rules_are_skipped() {
         let wrong = json!([{"expression": "object.replicas > 1"}]);
         for (groups, resources) in [(["*"], ["deployments"]), (["apps"], ["*"]), (["nobody.example.com"], ["foos"])] {
             assert!(warnings(&policy(&groups, &resources, wrong.clone()), Registry::builtin()).is_empty());

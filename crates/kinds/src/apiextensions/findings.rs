@@ -3,8 +3,8 @@
 use serde_json::Value;
 use trireme_machinery::field::{Error, ErrorList};
 
-const MOST_ERRORS: usize = 1000;
-const MOST_BYTES: usize = 1 << 20;
+const MAX_ERRORS: usize = 1000;
+const MAX_BYTES: usize = 1 << 20;
 
 /// The first errors found.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Findings {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.errors.len() >= MOST_ERRORS || self.bytes >= MOST_BYTES
+        self.errors.len() >= MAX_ERRORS || self.bytes >= MAX_BYTES
     }
 
     pub(super) fn is_empty(&self) -> bool {

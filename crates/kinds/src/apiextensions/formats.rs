@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_format_takes_one_text_and_refuses_another() {
+    fn each_format_accepts_and_rejects() {
         for (format, good, bad) in [
             ("bsonobjectid", "507f1f77bcf86cd799439011", "507f"),
             ("byte", "ZWxpemFiZXRocG9zZXk=", "ZWxpemFiZXRocG9zZXk"),

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_mean_what_they_mean_in_go() {
+    fn patterns_follow_go_syntax() {
         let matches = |pattern: &str, text: &str| Pattern(pattern.to_owned()).matches(text);
         assert!(matches("", "anything"));
         assert!(matches(r"^\d+$", "12"));

@@ -25,7 +25,7 @@ pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
     errors.extend(rules.errors);
     if rules.total > MAX_TOTAL {
         let why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
-        errors.extend(rules.dearest.iter().map(|(at, _)| field::forbidden(at, why)));
+        errors.extend(rules.most_expensive.iter().map(|(at, _)| field::forbidden(at, why)));
         let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
         errors.push(field::forbidden(at, too_dear(what, rules.total, MAX_TOTAL)));
     }
@@ -47,7 +47,7 @@ struct Rules {
     wrong: Vec<String>,
     total: u64,
     /// The most expensive rules, in descending order of cost.
-    dearest: Vec<(Path, u64)>,
+    most_expensive: Vec<(Path, u64)>,
 }
 
 impl Rules {
@@ -126,9 +126,9 @@ impl Rules {
         }
         self.total = self.total.saturating_add(cost);
         if cost >= MAX_TOTAL / 100 {
-            self.dearest.push((at, cost));
-            self.dearest.sort_by_key(|(_, cost)| std::cmp::Reverse(*cost));
-            self.dearest.truncate(4);
+            self.most_expensive.push((at, cost));
+            self.most_expensive.sort_by_key(|(_, cost)| std::cmp::Reverse(*cost));
+            self.most_expensive.truncate(4);
         }
     }
 }
@@ -218,8 +218,8 @@ mod tests {
 
     /// The messages are those of `pkg/apis/apiextensions/validation`.
     #[test]
-    fn rules_that_do_not_fit_or_cost_too_much_are_refused() {
-        let told = |schema: Value| {
+    fn ill_typed_or_expensive_rules_are_rejected() {
+        let errors_of = |schema: Value| {
             let mut errors = ErrorList::new();
             validate(&serde_json::from_value(schema).unwrap(), &Path::new("schema"), &mut errors);
             errors.iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -228,18 +228,19 @@ mod tests {
         let object = |of: Value| json!({"type": "object", "properties": {"a": of}});
         let squared = rule("self.all(x, self.all(y, true))");
         assert_eq!(
-            told(object(
+            errors_of(object(
                 json!({"type": "array", "maxItems": 10, "items": {"type": "number"}, "x-kubernetes-validations": squared})
             )),
             Vec::<String>::new()
         );
-        let dear =
-            told(object(json!({"type": "array", "items": {"type": "number"}, "x-kubernetes-validations": squared})));
+        let expensive = errors_of(object(
+            json!({"type": "array", "items": {"type": "number"}, "x-kubernetes-validations": squared}),
+        ));
         let hint = "(try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings \
                     are declared)";
         let at = "schema.properties[a].x-kubernetes-validations[0].rule";
         assert_eq!(
-            dear,
+            expensive,
             [
                 format!("{at}: Forbidden: estimated rule cost exceeds budget by factor of more than 100x {hint}"),
                 format!(
@@ -251,19 +252,21 @@ mod tests {
                 ),
             ]
         );
-        let wrong =
-            told(object(json!({"type": "string", "maxLength": 9, "x-kubernetes-validations": rule("self.size()")})));
+        let wrong = errors_of(object(
+            json!({"type": "string", "maxLength": 9, "x-kubernetes-validations": rule("self.size()")}),
+        ));
         assert!(
             wrong[0].starts_with(&format!("{at}: Invalid value: {{\"Rule\":\"self.size()\",\"Message\":\"\",")),
             "{wrong:?}"
         );
         assert!(wrong[0].ends_with("}: cel expression must evaluate to a bool"), "{wrong:?}");
         let unreadable = rule("self.find(')') == ''");
-        let wrong = told(object(json!({"type": "string", "maxLength": 9, "x-kubernetes-validations": unreadable})));
+        let wrong =
+            errors_of(object(json!({"type": "string", "maxLength": 9, "x-kubernetes-validations": unreadable})));
         assert!(wrong[0].contains("}: program instantiation failed: error parsing regexp: "), "{wrong:?}");
         let item = json!({"type": "string", "maxLength": 9, "x-kubernetes-validations": rule("self == oldSelf")});
         assert_eq!(
-            told(object(json!({"type": "array", "maxItems": 9, "items": item}))),
+            errors_of(object(json!({"type": "array", "maxItems": 9, "items": item}))),
             [
                 "schema.properties[a].items.x-kubernetes-validations[0].rule: Invalid value: \"self == oldSelf\": oldSelf cannot be \
              used on the uncorrelatable portion of the schema within schema.properties[a]"

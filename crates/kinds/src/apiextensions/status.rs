@@ -52,9 +52,9 @@ fn accept_names(definition: &mut Value, all: &[Value]) -> Option<(&'static str, 
             !has(held, key) && rivals.iter().any(|rival| competing.iter().any(|key| has(rival, key)))
         };
         let taken = each(&wanted[key]).filter(is_taken);
-        let refusals: Vec<String> = taken.map(|name| format!("{} is already in use", quote(name))).collect();
-        if !refusals.is_empty() {
-            conflict = Some((reason, field::aggregate(&refusals)));
+        let conflicts: Vec<String> = taken.map(|name| format!("{} is already in use", quote(name))).collect();
+        if !conflicts.is_empty() {
+            conflict = Some((reason, field::aggregate(&conflicts)));
             match held.get(key) {
                 Some(name) => tree::set(&mut accepted, &[key], name.clone()),
                 None => _ = tree::remove(&mut accepted, &[key]),
@@ -80,7 +80,7 @@ mod tests {
         json!({"metadata": {"name": name}, "spec": {"group": "example.com", "names": names}})
     }
 
-    fn said<'a>(definition: &'a Value, ty: &str) -> [&'a str; 3] {
+    fn condition_of<'a>(definition: &'a Value, ty: &str) -> [&'a str; 3] {
         ["status", "reason", "message"].map(|key| tree::text(conditions::find(definition, ty).unwrap(), &[key]))
     }
 
@@ -104,8 +104,8 @@ mod tests {
             names[key] = name;
             let mut second = definition("second", &names);
             settle(&mut second, &all, "t2");
-            assert_eq!(said(&second, "NamesAccepted"), ["False", reason, message]);
-            assert_eq!(said(&second, "Established"), ["False", "NotAccepted", "not all names are accepted"]);
+            assert_eq!(condition_of(&second, "NamesAccepted"), ["False", reason, message]);
+            assert_eq!(condition_of(&second, "Established"), ["False", "NotAccepted", "not all names are accepted"]);
             tree::remove(&mut names, &[key]);
             assert_eq!(second["status"]["acceptedNames"], names);
             let before = second.clone();
@@ -119,11 +119,11 @@ mod tests {
         let mut waiting = definition("a", &json!({"plural": "a"}));
         waiting["spec"]["conversion"] = json!({"webhook": {"clientConfig": {"caBundle": "Cg=="}}});
         settle(&mut waiting, &[], "t1");
-        assert_eq!(said(&waiting, "Established")[..2], ["False", "InvalidCABundle"]);
+        assert_eq!(condition_of(&waiting, "Established")[..2], ["False", "InvalidCABundle"]);
     }
 
     #[test]
-    fn a_protected_group_says_whether_it_is_approved() {
+    fn a_protected_group_reports_its_approval() {
         for (text, condition) in [
             ("https://a.example/1", ["True", "ApprovedAnnotation", "approved in https://a.example/1"]),
             ("unapproved, a test", ["False", "UnapprovedAnnotation", r#"not approved: "unapproved, a test""#]),
@@ -131,7 +131,7 @@ mod tests {
             let metadata = json!({"annotations": {"api-approved.kubernetes.io": text}});
             let mut definition = json!({"metadata": metadata, "spec": {"group": "a.k8s.io", "names": {}}});
             settle(&mut definition, &[], "t1");
-            assert_eq!(said(&definition, "KubernetesAPIApprovalPolicyConformant"), condition);
+            assert_eq!(condition_of(&definition, "KubernetesAPIApprovalPolicyConformant"), condition);
         }
     }
 }

@@ -202,7 +202,7 @@ impl Validator<'_> {
 
     /// `allOf`, `anyOf`, `oneOf` and `not`.
     fn check_alternatives(&self, props: &Props, value: &Value, name: &str, errors: &mut Findings) {
-        let judge = |props: &Props| {
+        let try_schema = |props: &Props| {
             let mut found = Findings::default();
             self.check(props, value, None, name, &mut found);
             self.spend(found.bytes() / 4);
@@ -211,11 +211,11 @@ impl Validator<'_> {
         // How many alternatives match, up to `enough`, and the errors of the one that was most likely intended.
         let choose = |alternatives: &[Props], enough: usize| {
             let mut fitting = 0;
-            let judged = alternatives.iter().map(judge).take_while(|found| {
+            let results = alternatives.iter().map(try_schema).take_while(|found| {
                 fitting += usize::from(found.is_empty());
                 fitting < enough
             });
-            let nearest = judged.min_by_key(Findings::len).unwrap_or_default();
+            let nearest = results.min_by_key(Findings::len).unwrap_or_default();
             (fitting, nearest)
         };
         let shown = format!("\"{name}\"");
@@ -237,7 +237,7 @@ impl Validator<'_> {
             }
         }
         let mut failed = 0;
-        for found in props.all_of.iter().map(judge).filter(|found| !found.is_empty()) {
+        for found in props.all_of.iter().map(try_schema).filter(|found| !found.is_empty()) {
             failed += 1;
             errors.extend(found);
         }
@@ -245,7 +245,7 @@ impl Validator<'_> {
             let none = if failed == props.all_of.len() { ". None validated" } else { "" };
             errors.push(self.composite(format!("{shown} must validate all the schemas (allOf){none}")));
         }
-        if props.not.as_deref().is_some_and(|props| judge(props).is_empty()) {
+        if props.not.as_deref().is_some_and(|props| try_schema(props).is_empty()) {
             errors.push(self.composite(format!("{shown} must not validate the schema (not)")));
         }
     }
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_work_nor_errors_are_the_product_of_schema_and_value() {
+    fn work_and_errors_are_bounded() {
         assert_eq!(errors(&json!({"type": "integer"}), vec!["x"; 5000]).len(), 1000);
         assert_eq!(errors(&json!({"allOf": vec![json!({"minLength": 2}); 2000]}), vec!["x"]).len(), 1000);
         let either = json!({"anyOf": [{"enum": ["y".repeat(8000)]}, {"minLength": 1}]});

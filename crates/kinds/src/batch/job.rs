@@ -19,7 +19,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide, words};
 
-const PODS_STAY: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
+const ORPHAN_WARNING: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
                          remove them or set propagationPolicy=Orphan to suppress this warning";
 
 /// The definition of this kind.
@@ -29,7 +29,7 @@ pub(crate) fn definition() -> Definition {
         .generation()
         .status(Strategy::checked(super::status::validate))
         .orphans()
-        .propagation_warning(PODS_STAY)
+        .propagation_warning(ORPHAN_WARNING)
         .hooks(Job)
 }
 

@@ -158,18 +158,18 @@ impl Update<'_> {
         if !self.holds(COMPLETE) && !self.holds(FAILED) {
             return;
         }
-        let is_judged = |key: &str| self.changes(key) || !(self.held(COMPLETE) || self.held(FAILED));
+        let is_validated = |key: &str| self.changes(key) || !(self.held(COMPLETE) || self.held(FAILED));
         for key in ["active", "terminating"] {
-            if is_judged(key) && is.int(key) > 0 {
+            if is_validated(key) && is.int(key) > 0 {
                 is.invalid(key, format!("{key}>0 is invalid for finished job"), errors);
             }
         }
         let never_starts = spec.flag("suspend") && spec.opt_int("completions") == Some(0);
-        if is_judged("startTime") && !never_starts {
+        if is_validated("startTime") && !never_starts {
             is.required_as("startTime", "startTime is required for finished job", errors);
         }
         let uncounted = is.get(UNCOUNTED);
-        if is_judged(UNCOUNTED) && !(uncounted.is_empty("succeeded") && uncounted.is_empty("failed")) {
+        if is_validated(UNCOUNTED) && !(uncounted.is_empty("succeeded") && uncounted.is_empty("failed")) {
             let shown = internal::shown("batch.v1.UncountedTerminatedPods", uncounted.value);
             errors.push(
                 field::invalid(&uncounted.path, uncounted.value, "must be empty for finished job").showing(shown),

@@ -16,7 +16,7 @@ pub(super) fn validate(job: &Value, before: &Value, errors: &mut ErrorList) {
     {
         immutable(new, old, key, errors);
     }
-    if is_at_rest(before) {
+    if is_suspended_and_idle(before) {
         queued_template(&new.get("template"), &old.value["template"], errors);
     } else {
         immutable_whole(new, old, "template", "core.v1.PodTemplateSpec", errors);
@@ -42,7 +42,7 @@ fn completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Whether a Job is suspended and has no running Pods.
-fn is_at_rest(job: &Value) -> bool {
+fn is_suspended_and_idle(job: &Value) -> bool {
     let has_stopped = job["status"]["startTime"].is_null() || conditions::holds(job, "Suspended");
     job["spec"]["suspend"] == true && has_stopped && cells::int(job, "status.active") == 0
 }

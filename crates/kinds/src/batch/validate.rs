@@ -79,8 +79,8 @@ fn managed_by(spec: &Node<'_>, errors: &mut ErrorList) {
                 errors.extend(
                     names::is_dns1123_subdomain(domain).into_iter().map(|m| field::invalid(&manager.path, domain, m)),
                 );
-                let path_fine = path.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c));
-                if !path_fine {
+                let is_valid_path = path.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c));
+                if !is_valid_path {
                     errors.push(field::invalid(
                         &manager.path,
                         path,

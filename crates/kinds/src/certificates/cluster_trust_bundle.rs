@@ -90,27 +90,27 @@ fn anchors(bundle: &Node<'_>, errors: &mut ErrorList) {
         errors.push(field::too_long(&bundle.path, MAX_BYTES));
         return;
     }
-    let mut flaws = Vec::new();
+    let mut problems = Vec::new();
     let mut found: BTreeMap<Vec<u8>, Vec<usize>> = BTreeMap::new();
     for (index, block) in pem::blocks(bundle.text()).into_iter().enumerate() {
-        match flaw(&block) {
-            Some(flaw) => flaws.push(format!("entry {index} {flaw}")),
+        match problem(&block) {
+            Some(problem) => problems.push(format!("entry {index} {problem}")),
             None => found.entry(block.contents).or_default().push(index),
         }
     }
-    if flaws.is_empty() && found.is_empty() {
-        flaws.push("at least one trust anchor must be provided".to_owned());
+    if problems.is_empty() && found.is_empty() {
+        problems.push("at least one trust anchor must be provided".to_owned());
     }
-    if flaws.is_empty() {
+    if problems.is_empty() {
         for indices in found.values().filter(|indices| indices.len() > 1) {
             let indices: Vec<String> = indices.iter().map(ToString::to_string).collect();
-            flaws.push(format!("duplicate trust anchor (indices [{}])", indices.join(" ")));
+            problems.push(format!("duplicate trust anchor (indices [{}])", indices.join(" ")));
         }
     }
-    errors.extend(flaws.into_iter().map(|flaw| field::invalid(&bundle.path, OMITTED, flaw)));
+    errors.extend(problems.into_iter().map(|problem| field::invalid(&bundle.path, OMITTED, problem)));
 }
 
-fn flaw(block: &Block) -> Option<String> {
+fn problem(block: &Block) -> Option<String> {
     if block.label != "CERTIFICATE" {
         return Some(format!("has bad block type: {}", block.label));
     }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_keeps_the_signer_and_what_was_there() {
+    fn the_signer_is_immutable_and_unchanged_bundles_stay_valid() {
         let of = |signer: &str, bundle: &str| {
             let name = if signer.is_empty() { "foo".to_owned() } else { "k8s.io:bar:foo".to_owned() };
             json!({"metadata": {"name": name}, "spec": {"signerName": signer, "trustBundle": bundle}})

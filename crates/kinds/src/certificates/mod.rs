@@ -2,9 +2,9 @@
 
 mod certificate_signing_request;
 mod cluster_trust_bundle;
-mod pod_certificate_answered;
-mod pod_certificate_asked;
 mod pod_certificate_request;
+mod pod_certificate_spec;
+mod pod_certificate_status;
 mod signing_status;
 
 use crate::definition::Definition;

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-use super::{pod_certificate_answered as answered, pod_certificate_asked as asked};
+use super::{pod_certificate_spec, pod_certificate_status};
 use crate::cells;
 use crate::check::{Node, immutable};
 use crate::definition::Definition;
@@ -33,7 +33,7 @@ impl Hooks for PodCertificateRequest {
 
     fn validate(&self, request: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        asked::validate(&Node::of(request, "spec"), &mut errors);
+        pod_certificate_spec::validate(&Node::of(request, "spec"), &mut errors);
         errors
     }
 
@@ -78,7 +78,7 @@ fn state(request: &Value) -> &str {
 
 fn validate_status(new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
     let mut errors = ErrorList::new();
-    answered::validate(new, old, ctx.now, &mut errors);
+    pod_certificate_status::validate(new, old, ctx.now, &mut errors);
     errors
 }
 
@@ -115,7 +115,7 @@ mod tests {
 
     /// The cases and messages are those of `TestValidatePodCertificateRequestCreate` in Kubernetes 1.37.
     #[test]
-    fn what_is_asked_for_is_whole() {
+    fn validates_the_spec() {
         let good = request(&KeyPair::generate().unwrap());
         let refusal = |key: &str, value: Value| {
             let mut changed = good.clone();
@@ -137,48 +137,48 @@ mod tests {
         assert_eq!(refusal("unverifiedUserAnnotations", json!({"A": "b"})), plain);
     }
 
-    /// A status that issues a certificate for the key, valid for `life` from a minute ago.
-    fn issued(key: &KeyPair, life: SignedDuration) -> Value {
+    /// A status that issues a certificate for the key, valid for `lifetime` from a minute ago.
+    fn issued(key: &KeyPair, lifetime: SignedDuration) -> Value {
         let begin = Timestamp::from_second(NOW - 60).unwrap();
         let at = |at: Timestamp| ASN1Time::from_timestamp(at.as_second()).unwrap().to_datetime();
         let mut params = CertificateParams::default();
-        (params.not_before, params.not_after) = (at(begin), at(begin + life));
+        (params.not_before, params.not_after) = (at(begin), at(begin + lifetime));
         let condition = json!({
             "type": "Issued", "status": "True", "reason": "R", "message": "m", "lastTransitionTime": time::format(begin),
         });
         json!({
             "conditions": [condition], "certificateChain": params.self_signed(key).unwrap().pem(),
-            "notBefore": time::format(begin), "notAfter": time::format(begin + life),
+            "notBefore": time::format(begin), "notAfter": time::format(begin + lifetime),
             "beginRefreshAt": time::format(begin + SignedDuration::from_mins(15)),
         })
     }
 
     /// The cases and messages are those of `TestValidatePodCertificateRequestStatusUpdate`.
     #[test]
-    fn an_answer_fits_the_request_and_is_the_last() {
+    fn the_status_must_match_the_request_and_is_final() {
         let (key, hour) = (KeyPair::generate().unwrap(), SignedDuration::from_hours(1));
-        let asked = request(&key);
+        let pending = request(&key);
         let refusal = |old: &Value, status: Value| {
             let mut new = old.clone();
             new["status"] = status;
             text(&validate_status(&new, old, &context()))
         };
         let good = issued(&key, hour);
-        assert_eq!(refusal(&asked, good.clone()), "");
-        let other = refusal(&asked, issued(&KeyPair::generate().unwrap(), hour));
+        assert_eq!(refusal(&pending, good.clone()), "");
+        let other = refusal(&pending, issued(&KeyPair::generate().unwrap(), hour));
         assert!(other.ends_with("leaf certificate was not issued to the requested public key"), "{other}");
         let short = "status.certificateChain: Invalid value: 59m0s: leaf certificate lifetime must be >= 1 hour";
-        assert_eq!(refusal(&asked, issued(&key, SignedDuration::from_mins(59))), short);
+        assert_eq!(refusal(&pending, issued(&key, SignedDuration::from_mins(59))), short);
         let mut late = good.clone();
         late["beginRefreshAt"] = late["notAfter"].clone();
-        let late = refusal(&asked, late);
+        let late = refusal(&pending, late);
         assert!(late.ends_with("must be at least 10 minutes before status.notAfter"), "{late}");
         let mut denied = good.clone();
         denied["conditions"][0]["type"] = json!("Denied");
         let why = "status: Invalid value: non-condition status fields must be empty when denying or failing the PodCertificateRequest";
-        assert_eq!(refusal(&asked, denied), why);
+        assert_eq!(refusal(&pending, denied), why);
 
-        let mut done = asked.clone();
+        let mut done = pending.clone();
         done["status"] = good.clone();
         assert_eq!(refusal(&done, good.clone()), "");
         let last = "status: Invalid value: immutable after PodCertificateRequest is issued, denied, or failed";

@@ -8,7 +8,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::{conditions, pem, time, tree};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::pod_certificate_asked::decoded;
+use super::pod_certificate_spec::decoded;
 use crate::check::Node;
 use crate::hooks::Context;
 use crate::strategy::Strategy;

@@ -110,11 +110,11 @@ fn common(event: &Value, controller: &str, errors: &mut ErrorList) {
     let (about, own) = (root.get("involvedObject"), meta::namespace(event));
     let namespace = about.str("namespace");
     let timed = root.has("eventTime");
-    let astray = match namespace {
+    let namespace_mismatch = match namespace {
         "" => !(own.is_empty() || own == "default" || timed && own == "kube-system"),
         other => !timed && other != own,
     };
-    if astray {
+    if namespace_mismatch {
         errors.push(field::invalid(&about.path.child("namespace"), namespace, "does not match event.namespace"));
     }
     if !timed {

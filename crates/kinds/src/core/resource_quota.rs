@@ -58,7 +58,7 @@ fn amounts(quota: &Value, limits: bool) -> String {
 }
 
 const TERMINATING: &str = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity";
-const UNFIT: &str = "unsupported scope applied to resource";
+const UNSUPPORTED_SCOPE: &str = "unsupported scope applied to resource";
 const SCOPES: [&str; 7] = [
     "Terminating",
     "NotTerminating",
@@ -77,10 +77,10 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
         spec.invalid("scopes", "unsupported scope", errors);
     }
     let hard = spec.entries("hard");
-    let unfit: Vec<&str> =
+    let unsupported: Vec<&str> =
         SCOPES.into_iter().filter(|scope| hard.iter().any(|(resource, _)| !applies(scope, resource))).collect();
-    if scopes.iter().any(|scope| unfit.contains(&scope.text())) {
-        spec.invalid("scopes", UNFIT, errors);
+    if scopes.iter().any(|scope| unsupported.contains(&scope.text())) {
+        spec.invalid("scopes", UNSUPPORTED_SCOPE, errors);
     }
     if conflict(&Vec::from_iter(scopes.iter().map(Node::text))) {
         spec.invalid("scopes", "conflicting scopes", errors);
@@ -88,9 +88,9 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
     let selector = spec.get("scopeSelector");
     let at = selector.path.child("matchExpressions");
     let selected: Vec<&str> = selector.list("matchExpressions").iter().map(|one| one.str("scopeName")).collect();
-    if selected.iter().any(|scope| unfit.contains(scope)) {
+    if selected.iter().any(|scope| unsupported.contains(scope)) {
         errors.push(
-            field::invalid(&at, selector.value, UNFIT)
+            field::invalid(&at, selector.value, UNSUPPORTED_SCOPE)
                 .showing(internal::shown("core.v1.ScopeSelector", selector.value)),
         );
     }

@@ -40,7 +40,7 @@ impl Hooks for Service {
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        super::service_update::drop_what_the_type_has_not(new, old);
+        super::service_update::drop_type_dependent_fields(new, old);
     }
 
     fn warnings(&self, service: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {

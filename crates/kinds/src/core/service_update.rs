@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::cells;
 
 /// Removes fields that no longer apply, unless the update also changed them.
-pub(super) fn drop_what_the_type_has_not(new: &mut Value, old: &Value) {
+pub(super) fn drop_type_dependent_fields(new: &mut Value, old: &Value) {
     let ty = |service: &Value| cells::str(service, "spec.type").to_owned();
     let (is, was) = (ty(new), ty(old));
     let has_cluster_ip = |ty: &str| ty != "ExternalName";

@@ -42,9 +42,9 @@ pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
     }
     for address in spec.list("externalIPs") {
         let wrong = ip::address(&address.path, address.text());
-        let fine = wrong.is_empty();
+        let is_valid = wrong.is_empty();
         errors.extend(wrong);
-        if fine {
+        if is_valid {
             endpoint_ip(address.text(), &address.path, errors);
         }
     }

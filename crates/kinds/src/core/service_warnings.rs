@@ -12,7 +12,7 @@ pub(super) fn of(service: &Value) -> Vec<String> {
     let headless = ty == "ClusterIP" && spec.str("clusterIP") == "None";
     let external = !spec.is_empty("externalIPs");
     let topology = service["metadata"]["annotations"].get("service.kubernetes.io/topology-aware-hints").is_some();
-    let told = [
+    let expected = [
         (
             topology,
             "annotation service.kubernetes.io/topology-aware-hints is deprecated, please use \
@@ -35,7 +35,8 @@ pub(super) fn of(service: &Value) -> Vec<String> {
             "spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\"",
         ),
     ];
-    let mut warnings: Vec<String> = told.into_iter().filter(|(is, _)| *is).map(|(_, text)| text.to_owned()).collect();
+    let mut warnings: Vec<String> =
+        expected.into_iter().filter(|(is, _)| *is).map(|(_, text)| text.to_owned()).collect();
     let addresses = [spec.list("clusterIPs"), spec.list("externalIPs"), vec![spec.get("loadBalancerIP")]];
     warnings.extend(addresses.iter().flatten().filter_map(ip::address_warning));
     warnings.extend(spec.list("loadBalancerSourceRanges").iter().flat_map(ip::range_warnings));
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_ignored_is_told() {
+    fn warns_about_ignored_fields() {
         let headless = json!({"spec": {
             "type": "ClusterIP", "clusterIP": "None", "sessionAffinity": "ClientIP", "externalIPs": ["192.0.2.1"],
         }});

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_find_what_kubectl_would() {
+    fn columns_match_kubectl() {
         let object = json!({
             "metadata": {"annotations": {"example.com/zone": "z"}},
             "spec": {"cronSpec": "* * * * */5", "replicas": 1},

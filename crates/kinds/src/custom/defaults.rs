@@ -11,7 +11,7 @@ use super::Custom;
 use crate::apiextensions::{Child, Props};
 
 /// The bytes that defaults may add, which equals the maximum request size.
-const ROOM: usize = 3 << 20;
+const MAX_DEFAULTED_BYTES: usize = 3 << 20;
 /// The overhead counted per value, in addition to its text.
 const VALUE: usize = 8;
 
@@ -30,13 +30,15 @@ impl Custom {
             object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata")
         }
         let is_sound = self.may_default(object) || old.is_some_and(|old| content(old).eq(content(object)));
-        (!is_sound).then(|| field::forbidden(&Path::nil(), format!("defaults may not add more than {ROOM} bytes")))
+        (!is_sound).then(|| {
+            field::forbidden(&Path::nil(), format!("defaults may not add more than {MAX_DEFAULTED_BYTES} bytes"))
+        })
     }
 }
 
-/// Whether all defaults that an object lacks fit into the [`ROOM`].
+/// Whether all defaults that an object lacks fit into the [`MAX_DEFAULTED_BYTES`].
 pub(super) fn fit(props: &Props, object: &Value) -> bool {
-    room_left(props, object, ROOM).is_some()
+    room_left(props, object, MAX_DEFAULTED_BYTES).is_some()
 }
 
 /// The remaining `room` after a value is defaulted.

@@ -40,13 +40,13 @@ mod tests {
         assert_eq!(warnings(&good, None), Vec::<String>::new());
         let why = "to avoid accidental conflicts with other finalizer writers";
         let odd = object(&["mine", "example.com"]);
-        let told = [
+        let expected = [
             format!(
                 "metadata.finalizers: \"example.com\": prefer a domain-qualified finalizer name including a path (/) {why}"
             ),
             format!("metadata.finalizers: \"mine\": prefer a domain-qualified finalizer name {why}"),
         ];
-        assert_eq!(warnings(&odd, Some(&good)), told);
+        assert_eq!(warnings(&odd, Some(&good)), expected);
         assert_eq!(warnings(&odd, Some(&odd)), Vec::<String>::new());
     }
 }

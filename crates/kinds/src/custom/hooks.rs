@@ -146,8 +146,8 @@ impl Hooks for CustomResource {
 
 /// Takes only the status, managed fields and resource version from the request.
 fn only_status(new: &mut Value, old: &Value, _: &Context<'_>) {
-    let asked = std::mem::replace(new, old.clone());
-    reset(new, &asked, &["status"]);
-    reset(new, &asked, &["metadata", "managedFields"]);
-    reset(new, &asked, &["metadata", "resourceVersion"]);
+    let requested = std::mem::replace(new, old.clone());
+    reset(new, &requested, &["status"]);
+    reset(new, &requested, &["metadata", "managedFields"]);
+    reset(new, &requested, &["metadata", "resourceVersion"]);
 }

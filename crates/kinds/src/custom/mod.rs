@@ -246,7 +246,7 @@ mod tests {
 
     /// The messages are those of kube-openapi's validators and of upstream's `validateEmbeddedResource`.
     #[test]
-    fn values_are_refused_as_upstream_refuses_them() {
+    fn validation_errors_match_upstream() {
         let embedded = json!({"type": "object", "x-kubernetes-embedded-resource": true});
         let pod = |metadata: Value| json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata});
         let day = json!({"type": "string", "format": "duration", "x-kubernetes-validations": [{"rule": "self < duration('25h')"}]});
@@ -285,12 +285,12 @@ mod tests {
             json!({"metadata": {"name": "w"}, "status": {"conditions": conditions}})
         };
         let context = crate::Context::internal(jiff::Timestamp::UNIX_EPOCH);
-        let judge = |new: &[&str], old: &[&str]| {
+        let errors_of = |new: &[&str], old: &[&str]| {
             let errors = kind.strategies["status"].validate(&object(new), &object(old), &context);
             errors.into_iter().map(|error| error.field).collect::<Vec<_>>()
         };
-        assert_eq!(judge(&["Ready", "Known"], &["Ready"]), Vec::<String>::new());
-        assert_eq!(judge(&["Ready", "Ready"], &["Ready"]), ["status.conditions[1]"]);
-        assert_eq!(judge(&["Ready", "Ready", "Known"], &["Ready", "Ready"]), Vec::<String>::new());
+        assert_eq!(errors_of(&["Ready", "Known"], &["Ready"]), Vec::<String>::new());
+        assert_eq!(errors_of(&["Ready", "Ready"], &["Ready"]), ["status.conditions[1]"]);
+        assert_eq!(errors_of(&["Ready", "Ready", "Known"], &["Ready", "Ready"]), Vec::<String>::new());
     }
 }

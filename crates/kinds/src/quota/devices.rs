@@ -13,13 +13,13 @@ use crate::cells;
 /// The suffix after the class name in a device limit.
 const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
 /// The maximum number of devices allocated to a claim.
-const MOST: usize = 32;
+const MAX_DEVICES: usize = 32;
 /// Marks the claim that the scheduler creates for a Pod's extended resources.
 const EXTENDED: &str = "resource.kubernetes.io/extended-resource-claim";
 
 /// Whether a limit may apply to devices. The device classes determine which extended resources do.
-pub(super) fn looks_at(limit: &str) -> bool {
-    limit.ends_with(OF_CLASS) || (limit.contains('/') && pods::looks_at(limit))
+pub(super) fn applies_to(limit: &str) -> bool {
+    limit.ends_with(OF_CLASS) || (limit.contains('/') && pods::applies_to(limit))
 }
 
 /// A claim's usage, apart from the object count.
@@ -51,7 +51,7 @@ fn devices(claim: &Value) -> BTreeMap<&str, usize> {
             let count = most.entry(cells::str(part, "deviceClassName")).or_default();
             *count = (*count).max(match cells::str(part, "allocationMode") {
                 "ExactCount" => usize::try_from(cells::int(part, "count")).unwrap_or(0),
-                "All" => MOST,
+                "All" => MAX_DEVICES,
                 _ => 0,
             });
         }
@@ -70,6 +70,6 @@ fn pod_of(claim: &Value, around: &dyn Surroundings) -> Option<Value> {
     }
     let pod = around.pod(meta::namespace(claim), owner.name)?;
     let claimed = cells::str(&pod, "status.extendedResourceClaimStatus.resourceClaimName");
-    let is_meant = meta::uid(&pod) == owner.uid && (claimed.is_empty() || claimed == meta::name(claim));
-    (is_meant && pods::is_charged(&pod, around.now())).then_some(pod)
+    let is_owner = meta::uid(&pod) == owner.uid && (claimed.is_empty() || claimed == meta::name(claim));
+    (is_owner && pods::is_charged(&pod, around.now())).then_some(pod)
 }

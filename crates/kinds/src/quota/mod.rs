@@ -105,10 +105,10 @@ impl Evaluator {
         limit == self.count
             || self.name == Some(limit)
             || match self.rules {
-                Rules::Pods => pods::looks_at(limit),
-                Rules::Services => services::looks_at(limit),
-                Rules::VolumeClaims => volumes::looks_at(limit),
-                Rules::DeviceClaims => devices::looks_at(limit),
+                Rules::Pods => pods::applies_to(limit),
+                Rules::Services => services::applies_to(limit),
+                Rules::VolumeClaims => volumes::applies_to(limit),
+                Rules::DeviceClaims => devices::applies_to(limit),
                 Rules::Objects => false,
             }
     }

@@ -20,7 +20,7 @@ pub(super) const DEVICES: &str = "deviceclass.resource.kubernetes.io/";
 const MANDATORY: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 
 /// Whether a limit applies to Pod resources.
-pub(super) fn looks_at(limit: &str) -> bool {
+pub(super) fn applies_to(limit: &str) -> bool {
     let requested = limit.strip_prefix("requests.");
     let plain = requested.or_else(|| limit.strip_prefix("limits.")).unwrap_or(limit);
     COMPUTE.contains(&plain)
@@ -67,23 +67,23 @@ fn compute(requests: &Resources, limits: &Resources) -> Resources {
 
 /// The resources that these limits require but containers do not specify; `None` if the Pod has pod-level resources.
 pub(super) fn missing(limits: &[&str], spec: &Value) -> Option<String> {
-    let says = |which: &str| spec["resources"][which].as_object().is_some_and(|amounts| !amounts.is_empty());
-    if says("requests") || says("limits") {
+    let specifies = |which: &str| spec["resources"][which].as_object().is_some_and(|amounts| !amounts.is_empty());
+    if specifies("requests") || specifies("limits") {
         return None;
     }
     let wanted: Vec<&str> = limits.iter().copied().filter(|limit| MANDATORY.contains(limit)).collect();
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for container in cells::list(spec, "containers").iter().chain(cells::list(spec, "initContainers")) {
         let own = &container["resources"];
-        let said = compute(&resources::read(&own["requests"]), &resources::read(&own["limits"]));
-        for limit in wanted.iter().filter(|limit| !said.contains_key(**limit)) {
+        let specified = compute(&resources::read(&own["requests"]), &resources::read(&own["limits"]));
+        for limit in wanted.iter().filter(|limit| !specified.contains_key(**limit)) {
             missing.entry(limit).or_default().insert(cells::str(container, "name"));
         }
     }
-    let tell = |(limit, names): (&str, BTreeSet<&str>)| {
+    let describe = |(limit, names): (&str, BTreeSet<&str>)| {
         format!("{limit} for: {}", names.into_iter().collect::<Vec<_>>().join(","))
     };
-    (!missing.is_empty()).then(|| missing.into_iter().map(tell).collect::<Vec<_>>().join("; "))
+    (!missing.is_empty()).then(|| missing.into_iter().map(describe).collect::<Vec<_>>().join("; "))
 }
 
 /// Whether a Pod has an active deadline. Quota scopes can select Pods with or without one.

@@ -10,7 +10,7 @@ const BALANCERS: &str = "services.loadbalancers";
 const NODE_PORTS: &str = "services.nodeports";
 
 /// Whether a limit applies to node ports or load balancers.
-pub(super) fn looks_at(limit: &str) -> bool {
+pub(super) fn applies_to(limit: &str) -> bool {
     matches!(limit, BALANCERS | NODE_PORTS)
 }
 

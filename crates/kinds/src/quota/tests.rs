@@ -24,24 +24,24 @@ fn of(resource: &str) -> Evaluator {
     Evaluator::of(&GroupResource::new(group, plural)).unwrap()
 }
 
-fn told(amounts: &Resources) -> String {
+fn formatted(amounts: &Resources) -> String {
     amounts.iter().map(|(limit, amount)| format!("{limit}={amount}")).collect::<Vec<_>>().join(" ")
 }
 
 fn cost(resource: &str, object: &Value) -> String {
-    told(&of(resource).cost(object, &Cluster(Value::Null)))
+    formatted(&of(resource).cost(object, &Cluster(Value::Null)))
 }
 
 /// The usage of Pods under a quota with this spec.
 fn used(spec: Value, pods: &[Value]) -> String {
-    told(&of("pods").used(&json!({"spec": spec}), pods.to_vec(), &Cluster(Value::Null)))
+    formatted(&of("pods").used(&json!({"spec": spec}), pods.to_vec(), &Cluster(Value::Null)))
 }
 
 fn pod(spec: Value, phase: &str) -> Value {
     json!({"metadata": {"name": "p"}, "spec": spec, "status": {"phase": phase}})
 }
 
-fn asking(requests: Value, limits: Value) -> Value {
+fn requesting(requests: Value, limits: Value) -> Value {
     json!({"containers": [{"name": "c", "resources": {"requests": requests, "limits": limits}}]})
 }
 
@@ -70,8 +70,8 @@ fn limits_name_what_they_count() {
 }
 
 #[test]
-fn a_pod_costs_what_it_asks_for_until_it_has_ended() {
-    let spec = asking(
+fn a_pod_is_charged_until_it_terminates() {
+    let spec = requesting(
         json!({"cpu": "500m", "memory": "252Mi", "example.com/dongle": "2", "hugepages-2Mi": "4Mi"}),
         json!({"cpu": "1"}),
     );
@@ -95,7 +95,7 @@ fn a_pod_costs_what_it_asks_for_until_it_has_ended() {
 #[test]
 fn a_quota_adds_up_what_its_scopes_hold_for() {
     // As recorded in the scenario `quota-scopes`.
-    let small = asking(json!({"cpu": "10m"}), json!({}));
+    let small = requesting(json!({"cpu": "10m"}), json!({}));
     let mut limited = small.clone();
     limited["activeDeadlineSeconds"] = json!(3600);
     let pods = [json!({"containers": [{"name": "c"}]}), small, limited].map(|spec| pod(spec, "Running"));
@@ -107,7 +107,7 @@ fn a_quota_adds_up_what_its_scopes_hold_for() {
     assert_eq!(used(json!({"hard": {"count/pods": "5", "secrets": "1"}}), &pods), "count/pods=3");
     // Objects to which the scope does not apply are not counted.
     let quota = json!({"spec": {"hard": {"services": "1"}, "scopes": ["BestEffort"]}});
-    assert_eq!(told(&of("services").used(&quota, [json!({})], &Cluster(Value::Null))), "services=0");
+    assert_eq!(formatted(&of("services").used(&quota, [json!({})], &Cluster(Value::Null))), "services=0");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn what_is_missing_reads_like_upstream() {
         "limits.memory for: c; requests.cpu for: c"
     );
     assert_eq!(missing(&["requests.ephemeral-storage"], bare()), None);
-    assert_eq!(missing(&["cpu"], asking(json!({"cpu": "1"}), json!({}))), None);
+    assert_eq!(missing(&["cpu"], requesting(json!({"cpu": "1"}), json!({}))), None);
     let whole = json!({"containers": [{"name": "c"}], "resources": {"requests": {"cpu": "1"}}});
     assert_eq!(missing(&["cpu", "memory"], whole), None);
 }
@@ -200,7 +200,7 @@ fn device_claims_cost_the_most_they_may_get() {
     let devices = |requests: Value| {
         let claim = json!({"spec": {"devices": {"requests": requests}}});
         let cost = of("resourceclaims.resource.k8s.io").cost(&claim, &Cluster(Value::Null));
-        told(&cost.into_iter().filter(|(limit, _)| limit.ends_with("/devices")).collect())
+        formatted(&cost.into_iter().filter(|(limit, _)| limit.ends_with("/devices")).collect())
     };
     let exactly =
         |class: &str, count: i32| json!({"deviceClassName": class, "allocationMode": "ExactCount", "count": count});
@@ -217,14 +217,14 @@ fn device_claims_cost_the_most_they_may_get() {
 
 #[test]
 fn devices_count_as_extended_resources_unless_a_pod_pays_for_them() {
-    let mut pod = pod(asking(json!({"example.com/gpu": "2"}), json!({})), "Pending");
+    let mut pod = pod(requesting(json!({"example.com/gpu": "2"}), json!({})), "Pending");
     pod["metadata"] = json!({"name": "p", "uid": "u"});
     let cluster = Cluster(pod);
     let request = json!({"exactly": {"deviceClassName": "gpu", "allocationMode": "ExactCount", "count": 2}});
     let mut claim = json!({"metadata": {"name": "c"}, "spec": {"devices": {"requests": [request]}}});
     let requested = |claim: &Value| {
         let cost = of("resourceclaims.resource.k8s.io").cost(claim, &cluster);
-        told(&cost.into_iter().filter(|(limit, _)| limit.starts_with("requests.")).collect())
+        formatted(&cost.into_iter().filter(|(limit, _)| limit.starts_with("requests.")).collect())
     };
     let implicit = "requests.deviceclass.resource.kubernetes.io/gpu=2";
     assert_eq!(requested(&claim), format!("{implicit} requests.example.com/gpu=2"));

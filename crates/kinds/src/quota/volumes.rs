@@ -15,7 +15,7 @@ const STORAGE: &str = "requests.storage";
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
 
 /// Whether a limit applies to storage.
-pub(super) fn looks_at(limit: &str) -> bool {
+pub(super) fn applies_to(limit: &str) -> bool {
     limit == STORAGE || limit.rsplit_once(OF_CLASS).is_some_and(|(_, what)| matches!(what, CLAIMS | STORAGE))
 }
 
@@ -34,9 +34,9 @@ pub(super) fn cost(claim: &Value) -> Resources {
 
 /// The larger of the claim's requested and allocated storage. Quotas count whole bytes.
 fn storage(claim: &Value) -> Option<Quantity> {
-    let asked = amount(cells::at(claim, "spec.resources.requests"), "storage")?;
+    let requested = amount(cells::at(claim, "spec.resources.requests"), "storage")?;
     let given = amount(cells::at(claim, "status.allocatedResources"), "storage");
-    let counts = given.filter(|given| *given > asked).unwrap_or(asked);
+    let counts = given.filter(|given| *given > requested).unwrap_or(requested);
     Some(if counts.is_whole() { counts } else { Quantity::from_value(counts.value(), counts.format()) })
 }
 

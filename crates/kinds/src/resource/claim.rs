@@ -4,8 +4,8 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
+use super::common::{at_most, configuration, fully_qualified, once, tolerations};
 use super::selector::selectors;
-use super::words::{at_most, configuration, fully_qualified, once, tolerations};
 use crate::check::Node;
 
 const MAX_REQUESTS: usize = 32;

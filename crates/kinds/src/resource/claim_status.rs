@@ -4,7 +4,7 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::{go, meta, names, tree};
 
-use super::words::{at_most, conditions, configuration, once, pool, raw_object, tolerations};
+use super::common::{at_most, conditions, configuration, once, pool, raw_object, tolerations};
 use super::{claim, slice};
 use crate::check::{Node, alike, in_order};
 use crate::core::pod_spec::node_selector;

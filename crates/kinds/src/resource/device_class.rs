@@ -3,8 +3,8 @@
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
+use super::common::{at_most, configuration};
 use super::selector::selectors;
-use super::words::{at_most, configuration};
 use crate::check::Node;
 use crate::declarative::is_extended_resource;
 use crate::definition::Definition;

@@ -4,7 +4,7 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::{names, time, tree};
 
-use super::words;
+use super::common;
 use crate::cells;
 use crate::check::Node;
 use crate::definition::Definition;
@@ -45,18 +45,18 @@ impl Hooks for DeviceTaintRule {
             selector.csi_driver("driver", &mut errors);
         }
         if let Some(pool) = selector.given("pool") {
-            words::pool(pool.text(), &pool.path, &mut errors);
+            common::pool(pool.text(), &pool.path, &mut errors);
         }
         if let Some(device) = selector.given("device") {
             device.is_named(names::is_dns1123_label, &mut errors);
         }
-        words::taint(&spec.get("taint"), &mut errors);
+        common::taint(&spec.get("taint"), &mut errors);
         errors
     }
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    words::conditions(&Node::of(new, "status"), errors);
+    common::conditions(&Node::of(new, "status"), errors);
 }
 
 /// The columns of `kubectl get`.

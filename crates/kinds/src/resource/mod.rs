@@ -2,6 +2,7 @@
 
 mod claim;
 mod claim_status;
+mod common;
 mod defaults;
 mod device_class;
 mod device_taint_rule;
@@ -11,7 +12,6 @@ mod resource_claim_template;
 mod resource_slice;
 mod selector;
 mod slice;
-mod words;
 
 pub(crate) use defaults::DEFAULTS;
 

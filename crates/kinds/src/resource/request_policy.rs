@@ -3,7 +3,7 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::quantity::Quantity;
 
-use super::words::{at_most, once};
+use super::common::{at_most, once};
 use crate::check::{Node, POSITIVE};
 
 const MAX_VALUES: usize = 10;

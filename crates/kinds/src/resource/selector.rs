@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use trireme_cel::{Env, ObjectType, Sizes, Type};
 use trireme_machinery::field::{self, ErrorList};
 
-use super::words::at_most;
+use super::common::at_most;
 use crate::check::Node;
 
 const MAX_SELECTORS: usize = 32;
@@ -82,7 +82,7 @@ mod tests {
 
     use super::*;
 
-    fn told(expression: &str) -> Vec<String> {
+    fn errors_of(expression: &str) -> Vec<String> {
         let object = json!({"selectors": [{"cel": {"expression": expression}}]});
         let mut errors = ErrorList::new();
         selectors(&Node::root(&object), &mut errors);
@@ -99,15 +99,15 @@ mod tests {
             "cel.bind(dra, device.attributes['dra.example.com'], dra.someBool && dra.anotherBool)",
             "device.attributes['dra.example.com'].driverVersion.isGreaterThan(semver('1.0.0'))",
         ] {
-            assert_eq!(told(expression), Vec::<String>::new(), "{expression}");
+            assert_eq!(errors_of(expression), Vec::<String>::new(), "{expression}");
         }
         assert_eq!(
-            told("a.example.com"),
+            errors_of("a.example.com"),
             [
                 "selectors[0].cel.expression: Invalid value: \"a.example.com\": compilation failed: ERROR: <input>:1:1: undeclared \
              reference to 'a' (in container '')\n | a.example.com\n | ^"
             ]
         );
-        assert!(told("device.driver")[0].ends_with("must evaluate to bool or the unknown type, not string"));
+        assert!(errors_of("device.driver")[0].ends_with("must evaluate to bool or the unknown type, not string"));
     }
 }

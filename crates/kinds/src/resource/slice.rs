@@ -3,7 +3,7 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use super::words::{at_most, once, pool, qualified, taint};
+use super::common::{at_most, once, pool, qualified, taint};
 use crate::check::{Node, immutable};
 use crate::core::pod_spec::node_selector;
 use crate::declarative;

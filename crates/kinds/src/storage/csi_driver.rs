@@ -33,12 +33,12 @@ impl Hooks for CsiDriver {
         let spec = Node::of(driver, "spec");
         let unsafe_tokens = !spec.is_empty("tokenRequests") && !spec.has("serviceAccountTokenInSecrets");
         let are_new = old.is_none_or(|old| old["spec"]["tokenRequests"] != spec.value["tokenRequests"]);
-        let told = (are_new && unsafe_tokens).then(|| {
+        let message = (are_new && unsafe_tokens).then(|| {
             "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible \
              logging of tokens in volume attributes"
                 .to_owned()
         });
-        told.into_iter().collect()
+        message.into_iter().collect()
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {

@@ -60,7 +60,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 fn topologies(root: &Node<'_>, errors: &mut ErrorList) {
     let mut before = vec![BTreeMap::new()];
     for term in root.list("allowedTopologies") {
-        let mut said: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        let mut requirements: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         let expressions = term.get("matchLabelExpressions");
         for expression in expressions.items() {
             let mut values = BTreeSet::new();
@@ -72,14 +72,14 @@ fn topologies(root: &Node<'_>, errors: &mut ErrorList) {
             }
             let key = expression.str("key");
             expression.named("key", names::is_qualified_name, errors);
-            if said.insert(key, values).is_some() {
+            if requirements.insert(key, values).is_some() {
                 errors.push(field::duplicate(&expression.path.child("key"), key));
             }
         }
-        if before.contains(&said) {
+        if before.contains(&requirements) {
             errors.push(field::duplicate(&expressions.path, ""));
         }
-        before.push(said);
+        before.push(requirements);
     }
 }
 

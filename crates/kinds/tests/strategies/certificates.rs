@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::json;
 
-use super::{NOW, Written, create, holding};
+use super::{NOW, Written, create, true_conditions};
 
 fn request(tamper: fn(&mut Vec<u8>)) -> Written {
     let mut der = CertificateParams::default().serialize_request(&KeyPair::generate().unwrap()).unwrap().der().to_vec();
@@ -24,7 +24,7 @@ fn a_request_is_signed_with_its_key() {
 
 #[test]
 fn a_verdict_is_given_through_approval_and_stays() {
-    let verdict = |ty| json!({"status": {"conditions": holding(&[ty])}});
+    let verdict = |ty| json!({"status": {"conditions": true_conditions(&[ty])}});
     let pending = request(|_| {}).accepted();
     pending.patch("status", verdict("Approved")).refused(r#"updates may not add a condition of type "Approved""#);
     assert_eq!(pending.patch("", verdict("Approved")).spec(json!({"username": "root"})).object, pending.object);

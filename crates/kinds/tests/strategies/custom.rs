@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 use trireme_kinds::custom;
 
-use super::{Written, context, create, holding};
+use super::{Written, context, create, true_conditions};
 use crate::validation::with;
 
 /// A definition whose objects have a `spec` of this schema.
@@ -22,7 +22,7 @@ fn define(spec: &Value) -> Written {
 fn mistakes(schema: &Value, new: Value, old: Value) -> String {
     let mut definition = define(schema).accepted().object;
     definition["status"] =
-        json!({"acceptedNames": definition["spec"]["names"], "conditions": holding(&["Established"])});
+        json!({"acceptedNames": definition["spec"]["names"], "conditions": true_conditions(&["Established"])});
     let [new, old] = [new, old].map(|spec| json!({"metadata": {"name": "w", "resourceVersion": "1"}, "spec": spec}));
     let errors = custom::define(&definition).unwrap().stored.validate_subresource("", &new, &old, &context());
     errors.iter().map(ToString::to_string).collect()
@@ -70,7 +70,7 @@ fn rules_name_reserved_words_and_see_no_nulls() {
 }
 
 #[test]
-fn values_are_judged_in_the_words_of_upstream() {
+fn value_errors_match_upstream() {
     let mut pointing =
         ruled(object(json!({"m": {"type": "object", "additionalProperties": {"type": "string"}}})), "false");
     pointing["x-kubernetes-validations"][0]["fieldPath"] = ".m['q.r']".into();

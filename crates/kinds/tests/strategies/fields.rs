@@ -14,7 +14,7 @@ fn warnings(written: &Written) -> String {
 }
 
 #[test]
-fn ambiguous_addresses_may_stay_but_not_come() {
+fn ambiguous_addresses_may_be_kept_but_not_added() {
     let policy = |cidr| json!({"spec": {"ingress": [{"from": [{"ipBlock": {"cidr": cidr}}]}]}});
     let service = |ip| json!({"spec": {"ports": [{"port": 1}], "externalIPs": [ip]}});
     for (kind, object, why, warning) in [
@@ -32,7 +32,7 @@ fn ambiguous_addresses_may_stay_but_not_come() {
 }
 
 #[test]
-fn a_wrong_spec_is_refused() {
+fn an_invalid_spec_is_rejected() {
     let limits = |limit| json!({"limits": [limit]});
     let device = |device| json!({"devices": [device]});
     let sysctls = json!({"sysctls": [{"name": "net/core/somaxconn"}]});
@@ -115,7 +115,7 @@ fn an_old_schedule_keeps_its_zone() {
 }
 
 #[test]
-fn an_update_is_judged_like_a_new_object() {
+fn an_update_is_validated_like_a_new_object() {
     let class = stored("RuntimeClass", json!({"handler": "a"}));
     class.patch("", json!({"overhead": {"podFixed": {"pods": "1"}}})).refused("a standard resource for containers");
     class.patch("", json!({"handler": "b"})).refused("handler: Invalid value: null: field is immutable");

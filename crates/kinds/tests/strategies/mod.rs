@@ -73,6 +73,6 @@ impl Written {
 }
 
 /// Conditions whose status is True.
-fn holding(types: &[&str]) -> Value {
+fn true_conditions(types: &[&str]) -> Value {
     types.iter().map(|ty| json!({"type": ty, "status": "True"})).collect()
 }

@@ -48,7 +48,7 @@ fn a_new_pod_is_completed() {
 }
 
 #[test]
-fn the_template_of_a_job_changes_only_at_rest() {
+fn a_job_template_changes_only_while_suspended() {
     let template = json!({"spec": {"restartPolicy": "Never", "containers": containers("1")}});
     let job = create("Job", json!({"spec": {"suspend": true, "template": template}})).accepted();
     let queued = json!({"template": {"spec": {"containers": containers("2"), "affinity": {"nodeAffinity": {}}}}});
@@ -58,7 +58,7 @@ fn the_template_of_a_job_changes_only_at_rest() {
 }
 
 #[test]
-fn a_claim_gets_its_class_once_and_recovers_from_asking_too_much() {
+fn a_claim_gets_its_class_once_and_recovers_from_a_failed_expansion() {
     let size = |size| json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}});
     let claim =
         create("PersistentVolumeClaim", json!({"spec": size("9Gi")})).spec(json!({"storageClassName": "a"})).accepted();
@@ -69,7 +69,7 @@ fn a_claim_gets_its_class_once_and_recovers_from_asking_too_much() {
 }
 
 #[test]
-fn what_is_set_once_stays() {
+fn set_once_fields_are_immutable() {
     let node = stored("Node", json!({"spec": {"providerID": "a"}}));
     node.spec(json!({"providerID": ""}))
         .refused("spec.providerID: Invalid value: null: field cannot be cleared once set");
@@ -86,7 +86,7 @@ fn a_migration_is_of_one_resource() {
 }
 
 #[test]
-fn a_taint_of_devices_is_as_old_as_its_effect() {
+fn a_device_taint_is_timed_from_its_effect() {
     create("DeviceTaintRule", json!({})).refused("spec.taint.effect: Required value");
     let rule =
         create("DeviceTaintRule", json!({"spec": {"taint": {"key": "k", "effect": "None", "timeAdded": EARLIER}}}));
@@ -95,7 +95,7 @@ fn a_taint_of_devices_is_as_old_as_its_effect() {
 }
 
 #[test]
-fn a_driver_counts_its_changes_from_none() {
+fn a_driver_generation_starts_at_zero() {
     let driver = create("CSIDriver", json!({})).spec(json!({"podInfoOnMount": true}));
     assert_eq!(driver.object["metadata"]["generation"], 1);
 }
@@ -140,7 +140,7 @@ fn clients_are_warned() {
 }
 
 #[test]
-fn the_message_of_a_policy_asks_no_authorizer() {
+fn message_expressions_cannot_use_the_authorizer() {
     let validation = json!({"expression": "false", "messageExpression": "authorizer.path('/a').check('get').reason()"});
     create("ValidatingAdmissionPolicy", json!({"spec": {"validations": [validation]}}))
         .refused("undeclared reference to 'authorizer'");

@@ -3,12 +3,12 @@
 use serde_json::json;
 use trireme_kinds::Registry;
 
-use super::{EARLIER, NOW, holding, stored};
+use super::{EARLIER, NOW, stored, true_conditions};
 
 #[test]
-fn a_wrong_status_is_refused() {
+fn an_invalid_status_is_rejected() {
     let address = json!({"type": "Hostname", "address": "a"});
-    let twice = || json!({"conditions": holding(&["A", "A"])});
+    let twice = || json!({"conditions": true_conditions(&["A", "A"])});
     for (kind, status, why) in [
         ("Node", json!({"addresses": [address, address]}), r#"Duplicate value: {"Type":"Hostname","Address":"a"}"#),
         ("Node", json!({"capacity": {"cpu": "-1"}}), "status.capacity.cpu: Invalid value"),
@@ -69,19 +69,19 @@ fn the_status_of_some_kinds_leaves_their_metadata_alone() {
 }
 
 #[test]
-fn a_job_ends_in_order_and_for_good() {
+fn job_completion_is_ordered_and_final() {
     let job =
         stored("Job", json!({"spec": {"completionMode": "Indexed", "completions": 9, "backoffLimitPerIndex": 1}}));
     let running =
         job.status(json!({"startTime": EARLIER, "active": 1, "failed": 1, "completedIndexes": "0,3-5"})).accepted();
-    let complete = holding(&["SuccessCriteriaMet", "Complete"]);
+    let complete = true_conditions(&["SuccessCriteriaMet", "Complete"]);
     for (status, why) in [
         (json!({"ready": 2}), "cannot set more ready pods than active"),
         (json!({"failed": 0}), "status.failed: Invalid value: 0: cannot decrease the failed counter"),
         (json!({"startTime": NOW}), "field is immutable for unsuspended job once set"),
         (json!({"failedIndexes": "1,4-6"}), "failedIndexes and completedIndexes overlap at index: 4"),
         (json!({"completedIndexes": "9"}), r#"error parsing completedIndexes: too large index: "9""#),
-        (json!({"conditions": holding(&["Failed"])}), "without the FailureTarget=true condition"),
+        (json!({"conditions": true_conditions(&["Failed"])}), "without the FailureTarget=true condition"),
         (json!({"conditions": complete}), "completionTime is required for Complete jobs"),
         (json!({"conditions": complete}), "active>0 is invalid for finished job"),
     ] {
@@ -92,7 +92,7 @@ fn a_job_ends_in_order_and_for_good() {
 }
 
 #[test]
-fn an_allocation_stays_until_it_goes_with_its_devices() {
+fn an_allocation_is_immutable_and_drops_its_device_statuses() {
     let claim = stored("ResourceClaim", json!({"spec": {"devices": {"requests": [{"name": "r"}]}}}));
     let device = |name| json!([{"request": "r", "driver": "d", "pool": "p", "device": name}]);
     let allocation = |name| json!({"allocation": {"devices": {"results": device(name)}}});

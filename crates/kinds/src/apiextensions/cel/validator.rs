@@ -346,7 +346,7 @@ mod tests {
     fn broken_rules_are_told() {
         let spec = json!({"minReplicas": 0, "replicas": 20, "maxReplicas": 10});
         let below = "self.replicas <= self.maxReplicas";
-        for (rule, told) in [
+        for (rule, expected) in [
             (json!({"rule": "self.minReplicas <= self.replicas"}), None),
             (json!({"rule": below}), Some("spec: Invalid value: failed rule: self.replicas <= self.maxReplicas")),
             (json!({"rule": below, "message": "too many"}), Some("spec: Invalid value: too many")),
@@ -367,18 +367,18 @@ mod tests {
             ),
         ] {
             let (errors, _) = check(&cron_tab(json!([rule])), &spec, None);
-            assert_eq!(errors, told.into_iter().collect::<Vec<_>>(), "{rule}");
+            assert_eq!(errors, expected.into_iter().collect::<Vec<_>>(), "{rule}");
         }
     }
 
     /// Values that an update leaves unchanged cause no errors, unless a rule refers to the old value.
     #[test]
-    fn updates_are_held_against_what_was() {
+    fn updates_are_checked_against_the_old_value() {
         let (few, many) = (json!({"replicas": 1, "maxReplicas": 3}), json!({"replicas": 5, "maxReplicas": 3}));
         let rules = cron_tab(json!([{"rule": "self.replicas <= self.maxReplicas"}]));
-        let told = vec!["spec: Invalid value: failed rule: self.replicas <= self.maxReplicas".to_owned()];
-        assert_eq!(check(&rules, &many, Some(&few)), (told.clone(), Vec::new()));
-        assert_eq!(check(&rules, &many, Some(&many)), (Vec::new(), told));
+        let expected = vec!["spec: Invalid value: failed rule: self.replicas <= self.maxReplicas".to_owned()];
+        assert_eq!(check(&rules, &many, Some(&few)), (expected.clone(), Vec::new()));
+        assert_eq!(check(&rules, &many, Some(&many)), (Vec::new(), expected));
         let grows = cron_tab(json!([{"rule": "self.replicas > oldSelf.replicas", "message": "grows"}]));
         assert_eq!(check(&grows, &many, None).0, Vec::<String>::new());
         assert_eq!(check(&grows, &many, Some(&few)).0, Vec::<String>::new());
@@ -414,7 +414,7 @@ mod tests {
 
     /// The request's deadline interrupts rules, with the message of cel-go's `ContextEval`.
     #[test]
-    fn nothing_is_checked_for_who_does_not_wait() {
+    fn an_interrupt_stops_the_rules() {
         let spec = cron_tab(json!([{"rule": "self.replicas > 0"}, {"rule": "self.replicas > 1"}]));
         let props: Props = serde_json::from_value(json!({"type": "object", "properties": {"spec": spec}})).unwrap();
         let (object, over) = (json!({"spec": {"replicas": 3}}), Interrupt::when(|| true));
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn what_costs_too_much_ends_the_checks() {
+    fn exceeding_the_budget_stops_the_rules() {
         let rules = json!([{"rule": "self.all(a, self.all(b, self.all(c, a + b + c > 0)))"}, {"rule": "false"}]);
         let list = json!({"type": "array", "items": {"type": "integer"}, "x-kubernetes-validations": rules});
         let (errors, _) = check(&list, &json!(vec![1; 200]), None);

@@ -74,9 +74,9 @@ fn is_integer(resource: &str) -> bool {
 /// Validates a resource name. An unqualified name must be a standard resource.
 fn resource_name(resource: &str, at: &Path, errors: &mut ErrorList) -> bool {
     let wrong = names::is_qualified_name(resource);
-    let fine = wrong.is_empty();
+    let is_valid = wrong.is_empty();
     errors.extend(wrong.into_iter().map(|m| field::invalid(at, resource, m)));
-    if fine
+    if is_valid
         && !resource.contains('/')
         && !STANDARD.contains(&resource)
         && !is_huge_page(resource)
@@ -85,7 +85,7 @@ fn resource_name(resource: &str, at: &Path, errors: &mut ErrorList) -> bool {
         errors.push(field::invalid(at, resource, "must be a standard resource type or fully qualified"));
         return false;
     }
-    fine
+    is_valid
 }
 
 fn is_quota_huge_page(resource: &str) -> bool {

@@ -60,20 +60,22 @@ pub(crate) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
 pub(crate) fn prepare_resize(new: &mut Value, old: &Value, _: &Context<'_>) {
     let mut spec = old["spec"].clone();
     for list in ["containers", "initContainers"] {
-        let asked = cells::list(&new["spec"], list);
+        let requested = cells::list(&new["spec"], list);
         let Some(containers) = spec.get_mut(list).and_then(Value::as_array_mut) else {
-            if asked.is_empty() {
+            if requested.is_empty() {
                 continue;
             }
             return;
         };
         // Added, removed or reordered containers are left for validation to reject.
-        if asked.len() != containers.len() || asked.iter().zip(&*containers).any(|(a, b)| a["name"] != b["name"]) {
+        if requested.len() != containers.len()
+            || requested.iter().zip(&*containers).any(|(a, b)| a["name"] != b["name"])
+        {
             return;
         }
-        for (container, asked) in containers.iter_mut().zip(asked) {
-            take(container, asked, "resources");
-            take(container, asked, "resizePolicy");
+        for (container, requested) in containers.iter_mut().zip(requested) {
+            take(container, requested, "resources");
+            take(container, requested, "resizePolicy");
         }
     }
     if !new["spec"]["resources"].is_null() {

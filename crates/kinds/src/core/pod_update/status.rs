@@ -48,7 +48,7 @@ pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
         ("initContainerStatuses", Some("initContainers")),
         ("ephemeralContainerStatuses", None),
     ] {
-        no_resurrection(&is, &was, list, &spec, containers, &mut errors);
+        validate_state_transitions(&is, &was, list, &spec, containers, &mut errors);
     }
     addresses(&is, "podIP", "podIPs", true, &mut errors);
     addresses(&is, "hostIP", "hostIPs", false, &mut errors);
@@ -59,7 +59,7 @@ pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
 }
 
 /// A terminated container that is not restarted may not run again.
-fn no_resurrection(
+fn validate_state_transitions(
     is: &Node<'_>,
     was: &Node<'_>,
     list: &str,

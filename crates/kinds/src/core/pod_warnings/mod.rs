@@ -77,18 +77,18 @@ pub(crate) fn of(pod: &Node<'_>) -> Vec<String> {
     placement(&spec, &mut warnings);
     let annotations = pod.get("metadata").get("annotations");
     for (key, why) in OLD_ANNOTATIONS.iter().filter(|(key, _)| annotations.has(key)) {
-        say(&mut warnings, &annotations.path.key(key), why);
+        add_warning(&mut warnings, &annotations.path.key(key), why);
     }
     volumes::kinds(&spec, &mut warnings);
     volumes::overlaps(&spec, &mut warnings);
     named_twice(&spec, "hostAliases", "ip", &mut warnings);
     named_twice(&spec, "imagePullSecrets", "name", &mut warnings);
     for secret in spec.list("imagePullSecrets").iter().filter(|secret| secret.str("name").is_empty()) {
-        say(&mut warnings, &secret.path.child("name"), "invalid empty name \"\"");
+        add_warning(&mut warnings, &secret.path.child("name"), "invalid empty name \"\"");
     }
     whole_bytes(&spec, "overhead", &mut warnings);
     if !spec.get("securityContext").has("seccompProfile") && annotations.has(SECCOMP_OF_POD) {
-        say(&mut warnings, &annotations.path.key(SECCOMP_OF_POD), USE_SECCOMP_PROFILE);
+        add_warning(&mut warnings, &annotations.path.key(SECCOMP_OF_POD), USE_SECCOMP_PROFILE);
     }
     let containers = containers(&spec);
     for container in &containers {
@@ -97,7 +97,7 @@ pub(crate) fn of(pod: &Node<'_>) -> Vec<String> {
     ports::check(&containers, &mut warnings);
     if spec.int("terminationGracePeriodSeconds") < 0 {
         let why = "must be >= 0; negative values are invalid and will be treated as 1";
-        say(&mut warnings, &spec.path.child("terminationGracePeriodSeconds"), why);
+        add_warning(&mut warnings, &spec.path.child("terminationGracePeriodSeconds"), why);
     }
     for key in ["podAffinity", "podAntiAffinity"] {
         null_selectors(&spec.get("affinity").get(key), &mut warnings);
@@ -131,7 +131,7 @@ fn app_armor(spec: &Node<'_>, annotations: &Node<'_>, container: &Node<'_>) -> O
     (own.is_null() && annotated.as_ref() != Some(of_pod)).then(|| format!("{}: {why}", annotations.path.key(&key)))
 }
 
-fn say(warnings: &mut Vec<String>, at: &Path, why: &str) {
+fn add_warning(warnings: &mut Vec<String>, at: &Path, why: &str) {
     warnings.push(format!("{at}: {why}"));
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn old_label(key: &str) -> Option<&'static str> {
 fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for (key, label) in spec.entries("nodeSelector") {
         if let Some(why) = old_label(key) {
-            say(warnings, &label.path, why);
+            add_warning(warnings, &label.path, why);
         }
     }
     let affinity = spec.get("affinity").get("nodeAffinity");
@@ -162,10 +162,10 @@ fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for constraint in spec.list("topologySpreadConstraints") {
         let key = constraint.str("topologyKey");
         if let Some(why) = old_label(key) {
-            say(warnings, &constraint.path.child("topologyKey"), &format!("{key} is {why}"));
+            add_warning(warnings, &constraint.path.child("topologyKey"), &format!("{key} is {why}"));
         }
         if !constraint.has("labelSelector") {
-            say(warnings, &constraint.path.child("labelSelector"), NULL_SELECTOR);
+            add_warning(warnings, &constraint.path.child("labelSelector"), NULL_SELECTOR);
         }
     }
 }
@@ -175,11 +175,11 @@ pub(crate) fn expressions(term: &Node<'_>, values: bool, warnings: &mut Vec<Stri
     for expression in term.list("matchExpressions") {
         let key = expression.str("key");
         if let Some(why) = old_label(key) {
-            say(warnings, &expression.path.child("key"), &format!("{key} is {why}"));
+            add_warning(warnings, &expression.path.child("key"), &format!("{key} is {why}"));
         }
         for value in expression.list("values").iter().filter(|_| values) {
             for why in names::is_label_value(value.text()) {
-                say(warnings, &value.path, &format!("{} is invalid, {why}", value.text()));
+                add_warning(warnings, &value.path, &format!("{} is invalid, {why}", value.text()));
             }
         }
     }
@@ -191,7 +191,7 @@ fn null_selectors(affinity: &Node<'_>, warnings: &mut Vec<String>) {
     let preferred = affinity.list("preferredDuringSchedulingIgnoredDuringExecution");
     let preferred = preferred.iter().map(|weighted| weighted.get("podAffinityTerm"));
     for term in required.into_iter().chain(preferred).filter(|term| !term.has("labelSelector")) {
-        say(warnings, &term.path.child("labelSelector"), NULL_SELECTOR);
+        add_warning(warnings, &term.path.child("labelSelector"), NULL_SELECTOR);
     }
 }
 
@@ -200,7 +200,7 @@ fn named_twice(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<String
     for item in spec.list(list) {
         let name = item.str(key);
         if !seen.insert(name) {
-            say(warnings, &item.path.child(key), &format!("duplicate {key} {}", go::quote(name)));
+            add_warning(warnings, &item.path.child(key), &format!("duplicate {key} {}", go::quote(name)));
         }
     }
 }
@@ -213,7 +213,7 @@ fn whole_bytes(node: &Node<'_>, key: &str, warnings: &mut Vec<String>) {
         if quantity.milli_value() % 1000 != 0 {
             let shown = go::quote(&quantity.to_string());
             let why = format!("fractional byte value {shown} is invalid, must be an integer");
-            say(warnings, &node.path.child(key).key(resource), &why);
+            add_warning(warnings, &node.path.child(key).key(resource), &why);
         }
     }
 }
@@ -228,7 +228,7 @@ fn of_container(
     let security = container.get("securityContext");
     let key = format!("{SECCOMP_OF_CONTAINER}{}", container.str("name"));
     if !security.has("seccompProfile") && annotations.has(&key) {
-        say(warnings, &annotations.path.key(&key), USE_SECCOMP_PROFILE);
+        add_warning(warnings, &annotations.path.key(&key), USE_SECCOMP_PROFILE);
     }
     // A Pod gets these warnings earlier, before its annotations are converted to fields.
     if !pod.path.is_nil() {
@@ -243,7 +243,7 @@ fn of_container(
             };
             let shown = go::quote(&quantity.to_string());
             let why = format!("fractional byte value {shown} is invalid, must be an integer");
-            say(warnings, &resources.path.child(key).key(resource), &why);
+            add_warning(warnings, &resources.path.child(key).key(resource), &why);
         }
     }
     hidden_variables(container, warnings);
@@ -261,7 +261,7 @@ fn hidden_variables(container: &Node<'_>, warnings: &mut Vec<String>) {
         if variable.has("valueFrom") || value == reference || !value.contains(&reference) {
             let why =
                 format!("hides previous definition of {}, which may be dropped when using apply", go::quote(name));
-            say(warnings, &variable.path, &why);
+            add_warning(warnings, &variable.path, &why);
         }
     }
 }
@@ -278,7 +278,7 @@ mod tests {
 
     /// The messages of kube-apiserver 1.37.
     #[test]
-    fn what_matches_nothing_and_what_is_named_twice_is_told() {
+    fn warns_about_null_selectors_and_duplicates() {
         assert_eq!(
             of_spec(json!({
                 "topologySpreadConstraints": [{"topologyKey": "failure-domain.beta.kubernetes.io/zone"}],

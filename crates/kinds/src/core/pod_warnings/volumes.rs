@@ -2,7 +2,7 @@
 
 use trireme_machinery::go;
 
-use super::say;
+use super::add_warning;
 use crate::check::Node;
 
 /// Deprecated volume types.
@@ -24,7 +24,7 @@ pub(super) fn kinds(spec: &Node<'_>, warnings: &mut Vec<String>) {
         for (key, why) in OLD.iter().filter(|(key, _)| volume.has(key)) {
             // Upstream names one by its Go field.
             let key = if *key == "storageos" { "storageOS" } else { key };
-            say(warnings, &volume.path.child(key), why);
+            add_warning(warnings, &volume.path.child(key), why);
         }
     }
 }
@@ -59,7 +59,7 @@ impl File {
 pub(super) fn overlaps(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for volume in spec.list("volumes") {
         let name = go::quote(volume.str("name"));
-        let mut told = |what: &str, files: &[File]| {
+        let mut report = |what: &str, files: &[File]| {
             for (i, file) in files.iter().enumerate() {
                 for other in files[..i].iter().filter(|other| file.overlaps(other)) {
                     let (file, other) = (file.shown(), other.shown());
@@ -68,13 +68,13 @@ pub(super) fn overlaps(spec: &Node<'_>, warnings: &mut Vec<String>) {
             }
         };
         let map = volume.get("configMap");
-        told(&format!("ConfigMap {}", go::quote(map.str("name"))), &items(&map, ""));
+        report(&format!("ConfigMap {}", go::quote(map.str("name"))), &items(&map, ""));
         let secret = volume.get("secret");
-        told(&format!("Secret {}", go::quote(secret.str("secretName"))), &items(&secret, ""));
-        told("DownwardAPI", &items(&volume.get("downwardAPI"), ""));
+        report(&format!("Secret {}", go::quote(secret.str("secretName"))), &items(&secret, ""));
+        report("DownwardAPI", &items(&volume.get("downwardAPI"), ""));
         let sources = volume.get("projected").list("sources");
         let files: Vec<File> = sources.iter().flat_map(projected).collect();
-        told("Projected", &files);
+        report("Projected", &files);
         for _ in sources.iter().filter(|source| source.value.as_object().is_none_or(serde_json::Map::is_empty)) {
             warnings.push(format!("volume {name} (Projected) has no sources provided"));
         }
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_in_the_way_of_another_is_told() {
+    fn warns_about_overlapping_paths() {
         let pod = json!({"spec": {"volumes": [
             {"name": "a", "configMap": {"name": "m", "items": [{"path": "x"}, {"path": "x/y"}, {"path": "xy"}]}},
             {"name": "b", "projected": {"sources": [

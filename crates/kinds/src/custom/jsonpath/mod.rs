@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_find_what_client_go_finds() {
+    fn paths_match_client_go() {
         let object = json!({"a.b/c": 0, "a": {"b": 1}, "l": [{"n": 2, "x-y": "a)"}, {"n": 3, "ok": true}]});
         for (path, found) in [
             (r".a\.b/c", Some(0)),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn no_path_takes_long() {
+    fn searches_are_bounded() {
         assert!(JsonPath::parse(&("[?(@".repeat(100_000) + &")]".repeat(100_000))).is_none());
         let lists = (0..60).fold(json!(1), |inner, _| json!([inner]));
         assert_eq!(JsonPath::parse(&"[0,0]".repeat(60)).unwrap().first(&lists), None);

@@ -71,15 +71,15 @@ pub(crate) fn claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
     if source.value.is_null() || reference.value.is_null() {
         return;
     }
-    let said = serde_json::json!({});
+    let empty = serde_json::json!({});
     if !reference.is_empty("namespace") {
         errors.push(field::invalid(
             &spec.path,
-            &said,
+            &empty,
             "may not be specified when dataSourceRef.namespace is specified",
         ));
     } else if ["name", "kind", "apiGroup"].iter().any(|k| source.get(k).value != reference.get(k).value) {
-        errors.push(field::invalid(&spec.path, &said, "must match dataSourceRef"));
+        errors.push(field::invalid(&spec.path, &empty, "must match dataSourceRef"));
     }
 }
 

@@ -147,7 +147,7 @@ fn pod_certificate(certificate: &Node<'_>, errors: &mut ErrorList) {
     signers::annotations(&certificate.get("userAnnotations"), errors);
     certificate.always_one_of("keyType", &KEY_TYPES, errors);
     if let Some(seconds) = certificate.opt_int("maxExpirationSeconds") {
-        let max = signers::max_life(certificate.str("signerName"));
+        let max = signers::max_lifetime(certificate.str("signerName"));
         if seconds < 3600 {
             certificate.invalid("maxExpirationSeconds", "if provided, maxExpirationSeconds must be >= 3600", errors);
         }

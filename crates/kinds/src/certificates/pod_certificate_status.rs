@@ -8,10 +8,10 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer as _;
 
-use super::pod_certificate_asked::decoded;
+use super::pod_certificate_spec::decoded;
 use crate::check::Node;
 
-const ANSWERS: [&str; 3] = ["Issued", "Denied", "Failed"];
+const TERMINAL_CONDITIONS: [&str; 3] = ["Issued", "Denied", "Failed"];
 const MAX_CHAIN: usize = 100 * 1024;
 /// The allowed skew of the signer's clock.
 const SKEW: SignedDuration = SignedDuration::from_mins(5);
@@ -26,13 +26,13 @@ pub(super) fn validate(new: &Value, old: &Value, now: Timestamp, errors: &mut Er
         return;
     }
     let changed = |why: &str| field::invalid(&is.path, "", why).without_value();
-    if answer(&was).is_some() {
+    if terminal_condition(&was).is_some() {
         if is.value != was.value {
             errors.push(changed("immutable after PodCertificateRequest is issued, denied, or failed"));
         }
         return;
     }
-    match answer(&is) {
+    match terminal_condition(&is) {
         Some("Issued") => errors.extend(issued(&is, &Node::of(old, "spec"), now)),
         Some(_) => {
             let others = is.value.as_object().into_iter().flatten().map(|(key, _)| key.as_str());
@@ -49,15 +49,15 @@ pub(super) fn validate(new: &Value, old: &Value, now: Timestamp, errors: &mut Er
 }
 
 /// The signer's terminal condition, of which there is at most one.
-fn answer<'a>(status: &Node<'a>) -> Option<&'a str> {
+fn terminal_condition<'a>(status: &Node<'a>) -> Option<&'a str> {
     let all = status.list("conditions").into_iter();
-    all.filter(|one| one.str("status") == "True").map(|one| one.str("type")).find(|ty| ANSWERS.contains(ty))
+    all.filter(|one| one.str("status") == "True").map(|one| one.str("type")).find(|ty| TERMINAL_CONDITIONS.contains(ty))
 }
 
 fn conditions(status: &Node<'_>, errors: &mut ErrorList) {
     for (index, condition) in status.list("conditions").into_iter().enumerate() {
-        condition.always_one_of("type", &ANSWERS, errors);
-        if index > 0 && ANSWERS.contains(&condition.str("type")) {
+        condition.always_one_of("type", &TERMINAL_CONDITIONS, errors);
+        if index > 0 && TERMINAL_CONDITIONS.contains(&condition.str("type")) {
             let why = "There may be at most one condition with type \"Issued\", \"Denied\", or \"Failed\"";
             condition.invalid("type", why, errors);
         }
@@ -68,7 +68,7 @@ fn conditions(status: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// A time as Go prints it.
-fn told(at: Timestamp) -> String {
+fn go_time(at: Timestamp) -> String {
     format!("{} +0000 UTC", at.strftime("%Y-%m-%d %H:%M:%S"))
 }
 
@@ -102,17 +102,17 @@ fn issued(status: &Node<'_>, spec: &Node<'_>, now: Timestamp) -> Option<Error> {
     if let Some(error) = times(status, begin, end, now) {
         return Some(error);
     }
-    let life = end.duration_since(begin);
-    let of_life = |why: String| {
-        let shown = duration::format(i64::try_from(life.as_nanos()).unwrap_or(i64::MAX));
+    let lifetime = end.duration_since(begin);
+    let lifetime_error = |why: String| {
+        let shown = duration::format(i64::try_from(lifetime.as_nanos()).unwrap_or(i64::MAX));
         Some(field::invalid(&chain.path, "", why).showing(shown))
     };
-    if life < SignedDuration::from_hours(1) {
-        return of_life("leaf certificate lifetime must be >= 1 hour".to_owned());
+    if lifetime < SignedDuration::from_hours(1) {
+        return lifetime_error("leaf certificate lifetime must be >= 1 hour".to_owned());
     }
     let max = spec.int("maxExpirationSeconds");
-    if life.as_secs() > max {
-        return of_life(format!("leaf certificate lifetime must be <= spec.maxExpirationSeconds ({max})"));
+    if lifetime.as_secs() > max {
+        return lifetime_error(format!("leaf certificate lifetime must be <= spec.maxExpirationSeconds ({max})"));
     }
     let parses = |block: &pem::Block| X509Certificate::from_der(&block.contents).is_ok();
     (!blocks.iter().all(parses)).then(|| of_chain("intermediate certificate does not parse as valid X.509"))
@@ -130,8 +130,9 @@ fn times(status: &Node<'_>, begin: Timestamp, end: Timestamp, now: Timestamp) ->
         (Ok(from), Ok(until), Ok(renew)) => (from, until, renew),
         (Err(missing), _, _) | (_, Err(missing), _) | (_, _, Err(missing)) => return missing,
     };
-    let wrong =
-        |key: &str, at: Timestamp, why: &str| Some(field::invalid(&status.path.child(key), "", why).showing(told(at)));
+    let wrong = |key: &str, at: Timestamp, why: &str| {
+        Some(field::invalid(&status.path.child(key), "", why).showing(go_time(at)))
+    };
     if from != begin {
         return wrong("notBefore", from, "must be set to the NotBefore time encoded in the leaf certificate");
     }

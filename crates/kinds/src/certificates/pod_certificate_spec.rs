@@ -16,7 +16,7 @@ use crate::signers;
 const MAX_UID: usize = 128;
 const MAX_REQUEST: usize = 10 * 1024;
 /// An hour, in seconds.
-const MIN_LIFE: i64 = 3600;
+const MIN_LIFETIME: i64 = 3600;
 
 pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
     signers::name(&spec.get("signerName"), errors);
@@ -35,9 +35,9 @@ pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
         errors.push(field::required(&spec.path.child("maxExpirationSeconds"), "must be set"));
         return;
     };
-    let max = signers::max_life(spec.str("signerName"));
-    if !(MIN_LIFE..=max).contains(&seconds) {
-        spec.invalid("maxExpirationSeconds", format!("must be in the range [{MIN_LIFE}, {max}]"), errors);
+    let max = signers::max_lifetime(spec.str("signerName"));
+    if !(MIN_LIFETIME..=max).contains(&seconds) {
+        spec.invalid("maxExpirationSeconds", format!("must be in the range [{MIN_LIFETIME}, {max}]"), errors);
     }
     if spec.is_empty("stubPKCS10Request") {
         // The other pair of fields belongs to earlier API versions.

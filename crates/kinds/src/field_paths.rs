@@ -13,13 +13,13 @@ pub(crate) enum Step {
 }
 
 /// The steps from the root of a kind to a field.
-pub(crate) type Place = Vec<Step>;
+pub(crate) type FieldLocation = Vec<Step>;
 
 /// A type (`core.v1.PodSpec`), and fields of it or further below (`resources.claims`).
 pub(crate) type Fields = (&'static str, &'static [&'static str]);
 
 /// Finds these fields below a type, including nested occurrences.
-pub(crate) fn find(schema: &Schema, ty: TypeId, fields: &[Fields]) -> Vec<Place> {
+pub(crate) fn find(schema: &Schema, ty: TypeId, fields: &[Fields]) -> Vec<FieldLocation> {
     let known = |(name, fields): &Fields| Some((schema.find(&facts::full_name(name))?, *fields));
     let fields = fields.iter().filter_map(known).collect();
     let mut search = Search { schema, fields, path: Vec::new(), open: Vec::new(), found: Vec::new() };
@@ -33,7 +33,7 @@ struct Search<'a> {
     /// The field names along the path; `None` means every item.
     path: Vec<Option<&'a str>>,
     open: Vec<TypeId>,
-    found: Vec<Place>,
+    found: Vec<FieldLocation>,
 }
 
 // === impl Search ===
@@ -46,7 +46,7 @@ impl Search<'_> {
                 self.open.push(ty);
                 let wanted = self.fields.iter().find(|(owner, _)| *owner == ty).map(|(_, fields)| *fields);
                 let wanted = wanted.unwrap_or_default();
-                let places: Vec<Place> = wanted.iter().map(|field| self.place(field)).collect();
+                let places: Vec<FieldLocation> = wanted.iter().map(|field| self.place(field)).collect();
                 self.found.extend(places);
                 for field in &object.fields {
                     self.path.push(Some(&*field.name));
@@ -65,7 +65,7 @@ impl Search<'_> {
     }
 
     /// The path of a field of the current type.
-    fn place(&self, field: &str) -> Place {
+    fn place(&self, field: &str) -> FieldLocation {
         let above = self.path.iter().map(|step| step.map_or(Step::Each, |name| Step::Field(name.into())));
         above.chain(field.split('.').map(|name| Step::Field(name.into()))).collect()
     }
@@ -77,7 +77,7 @@ mod tests {
     use crate::Registry;
 
     /// The dotted paths of these fields in a Deployment.
-    fn told(fields: &[Fields]) -> Vec<String> {
+    fn dotted_paths(fields: &[Fields]) -> Vec<String> {
         let kind = Registry::builtin().by_kind("apps", "v1", "Deployment").unwrap();
         let step = |step: &Step| match step {
             Step::Field(name) => name.to_string(),
@@ -90,12 +90,12 @@ mod tests {
     #[test]
     fn a_field_is_found_wherever_its_type_is() {
         let pod = "spec.template.spec";
-        assert_eq!(told(&[("core.v1.PodSpec", &["resources.claims"])]), [format!("{pod}.resources.claims")]);
-        let mut lists = told(&[("core.v1.ResourceRequirements", &["claims"])]);
+        assert_eq!(dotted_paths(&[("core.v1.PodSpec", &["resources.claims"])]), [format!("{pod}.resources.claims")]);
+        let mut lists = dotted_paths(&[("core.v1.ResourceRequirements", &["claims"])]);
         lists.retain(|place| place.contains("ontainers"));
         lists.sort();
         let of = |list: &str| format!("{pod}.{list}.*.resources.claims");
         assert_eq!(lists, [of("containers"), of("ephemeralContainers"), of("initContainers")]);
-        assert!(told(&[("core.v1.ConfigMap", &["data"])]).is_empty());
+        assert!(dotted_paths(&[("core.v1.ConfigMap", &["data"])]).is_empty());
     }
 }
