@@ -43,13 +43,13 @@ pub fn retire(http: &HttpRequest) {
 pub(crate) struct Frames {
     retirement: Retirement,
     /// The part of the GOAWAY that is not written yet.
-    farewell: &'static [u8],
-    place: Place,
+    goaway: &'static [u8],
+    position: Position,
 }
 
 /// The writer's position in the frame sequence.
 #[derive(Debug, Clone, Copy, Default)]
-struct Place {
+struct Position {
     head: [u8; HEAD],
     /// The number of frame header bytes written.
     known: usize,
@@ -65,13 +65,13 @@ struct Place {
 
 /// Fails a connection whose client sends an oversized header block.
 #[derive(Debug)]
-pub(crate) struct HeaderLimit(Place);
+pub(crate) struct HeaderLimit(Position);
 
 // === impl HeaderLimit ===
 
 impl HeaderLimit {
     pub(crate) fn new() -> Self {
-        Self(Place { rest: PREFACE, ..Place::default() })
+        Self(Position { rest: PREFACE, ..Position::default() })
     }
 
     /// Checks the next bytes from the client.
@@ -90,7 +90,7 @@ impl HeaderLimit {
 
 impl Frames {
     pub(crate) fn new() -> Self {
-        Self { retirement: Retirement::default(), farewell: GOAWAY, place: Place::default() }
+        Self { retirement: Retirement::default(), goaway: GOAWAY, position: Position::default() }
     }
 
     /// The handle to store in the connection's data.
@@ -98,8 +98,8 @@ impl Frames {
         self.retirement.clone()
     }
 
-    fn says_farewell(&self) -> bool {
-        self.retirement.0.get() && !self.farewell.is_empty()
+    fn sends_goaway(&self) -> bool {
+        self.retirement.0.get() && !self.goaway.is_empty()
     }
 
     /// Writes to the client, inserting a requested GOAWAY at the first opportunity.
@@ -110,18 +110,18 @@ impl Frames {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let mut most = bytes.len();
-        if self.says_farewell() && !self.place.is_between() {
-            most = self.place.until_between(bytes);
+        if self.sends_goaway() && !self.position.at_boundary() {
+            most = self.position.until_boundary(bytes);
         }
-        while self.says_farewell() && self.place.is_between() {
-            let written = ready!(Pin::new(&mut *stream).poll_write(cx, self.farewell))?;
+        while self.sends_goaway() && self.position.at_boundary() {
+            let written = ready!(Pin::new(&mut *stream).poll_write(cx, self.goaway))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.farewell = &self.farewell[written..];
+            self.goaway = &self.goaway[written..];
         }
         let written = ready!(Pin::new(stream).poll_write(cx, &bytes[..most]))?;
-        self.place.pass(&bytes[..written]);
+        self.position.pass(&bytes[..written]);
         Poll::Ready(Ok(written))
     }
 
@@ -132,7 +132,7 @@ impl Frames {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if self.says_farewell() {
+        if self.sends_goaway() {
             let first = parts.iter().find(|part| !part.is_empty());
             return self.poll_write(stream, cx, first.map_or(&[][..], |part| &part[..]));
         }
@@ -140,7 +140,7 @@ impl Frames {
         let mut left = written;
         for part in parts {
             let here = left.min(part.len());
-            self.place.pass(&part[..here]);
+            self.position.pass(&part[..here]);
             left -= here;
         }
         Poll::Ready(Ok(written))
@@ -149,8 +149,8 @@ impl Frames {
 
 // === impl Place ===
 
-impl Place {
-    fn is_between(&self) -> bool {
+impl Position {
+    fn at_boundary(&self) -> bool {
         self.has_begun && self.known == 0 && self.rest == 0 && !self.is_open
     }
 
@@ -185,9 +185,9 @@ impl Place {
     }
 
     /// The number of these bytes before a frame can be inserted.
-    fn until_between(mut self, bytes: &[u8]) -> usize {
+    fn until_boundary(mut self, bytes: &[u8]) -> usize {
         let mut passed = 0;
-        while passed < bytes.len() && !self.is_between() {
+        while passed < bytes.len() && !self.at_boundary() {
             passed += self.step(&bytes[passed..]);
         }
         passed
@@ -218,17 +218,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_farewell_comes_between_frames_and_never_between_headers() {
+    async fn goaway_is_sent_between_frames_and_outside_header_blocks() {
         // Settings, headers in two frames, data.
         let frames = [frame(4, 0, b""), frame(1, 0, b"abc"), frame(9, END_HEADERS, b"de"), frame(0, 1, b"data")];
-        let (settings, answer) = (frames[0].len(), frames[..3].concat().len());
+        let (settings, response) = (frames[0].len(), frames[..3].concat().len());
         let all = frames.concat();
         for size in [1, 4, 9, 100] {
-            for asked in 0..all.len() {
+            for requested in 0..all.len() {
                 let (mut written, mut out, mut passing) = (0, Vec::new(), Frames::new());
                 let mut retired = None;
                 while written < all.len() {
-                    if written >= asked && retired.is_none() {
+                    if written >= requested && retired.is_none() {
                         passing.retirement().0.set(true);
                         retired = Some(written);
                     }
@@ -241,12 +241,12 @@ mod tests {
                         }
                     };
                 }
-                let room = [settings, answer].into_iter().find(|room| retired.is_some_and(|at| at <= *room));
+                let room = [settings, response].into_iter().find(|room| retired.is_some_and(|at| at <= *room));
                 let expected = match room {
                     Some(room) => [&all[..room], GOAWAY, &all[room..]].concat(),
                     None => all.clone(),
                 };
-                assert_eq!(out, expected, "asked for after {asked} bytes, in parts of {size}");
+                assert_eq!(out, expected, "requested after {requested} bytes, in parts of {size}");
             }
         }
     }

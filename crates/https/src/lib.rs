@@ -2,13 +2,13 @@
 //!
 //! `exec`, `attach`, `port-forward` and proxies upgrade a connection to WebSocket or, for clients before Kubernetes 1.31
 //! and for kube-apiserver, to SPDY/3.1. Actix supports only the former. So a connection's first request is inspected
-//! (`heard`), and a SPDY upgrade is presented to actix as a WebSocket one. [`Upgrade::asked`] returns the original
+//! (`inspect`), and a SPDY upgrade is presented to actix as a WebSocket one. [`Upgrade::asked`] returns the original
 //! protocol, and [`follow`] relays the stream to a backend without parsing it.
 //!
 //! [`retire`] makes an HTTP/2 client reconnect, which actix cannot do either (`frames`).
 
 mod frames;
-mod heard;
+mod inspect;
 mod linger;
 mod server;
 mod upgrade;

@@ -17,17 +17,17 @@ use actix_web::rt::net::TcpStream;
 use rustls::ServerConfig;
 
 use crate::frames::Frames;
-use crate::heard::Heard;
+use crate::inspect::Inspected;
 use crate::linger::Linger;
 
 /// A connection after its TLS handshake.
-type Accepted = Heard<Linger<TlsStream<TcpStream>>>;
+type Accepted = Inspected<Linger<TlsStream<TcpStream>>>;
 
 /// The maximum concurrent handshakes per thread, equal to actix's connection limit. With its lower default, silent
 /// clients soon use up all slots and lock everyone out.
 const HANDSHAKES: usize = 25_600;
 /// actix panics with more workers than this, or with none.
-const MOST_WORKERS: usize = 512;
+const MAX_WORKERS: usize = 512;
 /// How long a client has to close a connection after the server has.
 const DISCONNECT: Duration = Duration::from_secs(1);
 
@@ -70,7 +70,7 @@ where
     B: MessageBody + 'static,
 {
     max_concurrent_tls_connect(HANDSHAKES);
-    let workers = settings.workers.clamp(1, MOST_WORKERS);
+    let workers = settings.workers.clamp(1, MAX_WORKERS);
     let builder = ServerBuilder::default().workers(workers).disable_signals().shutdown_timeout(settings.shutdown);
     let stops = builder.graceful_shutdown_signal();
     let tls = (**tls).clone();
@@ -100,19 +100,19 @@ where
             .finish(map_config(app, |()| AppConfig::default()));
         Acceptor::new(tls.clone())
             .map_err(TlsError::into_service_error)
-            .map(move |io| heard(io, settings.retires))
+            .map(move |io| inspected(io, settings.retires))
             .and_then(http.map_err(TlsError::Service))
     })?;
     Ok(builder.run())
 }
 
 /// Wraps a connection after its handshake.
-fn heard(io: TlsStream<TcpStream>, retires: bool) -> (Accepted, Protocol, Option<SocketAddr>) {
+fn inspected(io: TlsStream<TcpStream>, retires: bool) -> (Accepted, Protocol, Option<SocketAddr>) {
     let (tcp, session) = io.get_ref();
     let http2 = session.alpn_protocol() == Some(b"h2".as_slice());
     // A failure only makes the connection slower.
     let _ = tcp.set_nodelay(true);
     let peer = tcp.peer_addr().ok();
     let protocol = if http2 { Protocol::Http2 } else { Protocol::Http1 };
-    (Heard::new(Linger::new(io), !http2, (http2 && retires).then(Frames::new)), protocol, peer)
+    (Inspected::new(Linger::new(io), !http2, (http2 && retires).then(Frames::new)), protocol, peer)
 }

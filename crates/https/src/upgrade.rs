@@ -17,12 +17,12 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::io::ReaderStream;
 
-use crate::heard::Spdy;
+use crate::inspect::Spdy;
 
 /// The header with which the ends of a SPDY connection negotiate the stream protocol.
 pub const PROTOCOL_VERSION: &str = "x-stream-protocol-version";
 /// The request and response headers on which both ends of an upgraded connection must agree.
-const AGREED: [&str; 7] = [
+const NEGOTIATED_HEADERS: [&str; 7] = [
     "sec-websocket-key",
     "sec-websocket-version",
     "sec-websocket-protocol",
@@ -32,9 +32,9 @@ const AGREED: [&str; 7] = [
     PROTOCOL_VERSION,
 ];
 /// The headers that are forwarded with an error response's body.
-const REFUSAL: [&str; 2] = ["content-type", "x-accepted-stream-protocol-versions"];
+const ERROR_HEADERS: [&str; 2] = ["content-type", "x-accepted-stream-protocol-versions"];
 /// A longer error body is omitted.
-const LONGEST: usize = 1 << 20;
+const MAX_ERROR_BYTES: usize = 1 << 20;
 /// The size of one read from a backend.
 const CHUNK: usize = 32 << 10;
 /// How much idle time can be made up for. Timers fire late, which would otherwise keep slowing small writes down.
@@ -54,7 +54,7 @@ pub enum Upgrade {
 pub struct Pace(pub u64);
 
 /// The rate limiter for one direction of a connection.
-struct Gate {
+struct RateLimiter {
     pace: Pace,
     /// When all bytes so far will have passed.
     free: Instant,
@@ -73,7 +73,7 @@ pub enum Error {
 
 // === impl Gate ===
 
-impl Gate {
+impl RateLimiter {
     fn new(pace: Pace) -> Self {
         Self { pace, free: Instant::now() }
     }
@@ -109,7 +109,7 @@ impl Upgrade {
         if !lower(header::CONNECTION).contains("upgrade") || lower(header::UPGRADE) != "websocket" {
             return None;
         }
-        let spdy = http.conn_data::<Spdy>().is_some_and(Spdy::asked);
+        let spdy = http.conn_data::<Spdy>().is_some_and(Spdy::requested);
         Some(if spdy { Self::Spdy } else { Self::WebSocket })
     }
 
@@ -144,7 +144,7 @@ impl Upgrade {
     #[must_use]
     pub fn headers_of(self, http: &HttpRequest) -> HeaderMap {
         let mut headers = self.headers();
-        for name in AGREED {
+        for name in NEGOTIATED_HEADERS {
             for value in http.headers().get_all(name) {
                 if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
                     headers.append(HeaderName::from_static(name), value);
@@ -160,17 +160,17 @@ impl Upgrade {
 ///
 /// # Errors
 /// The backend neither upgraded nor returned an error, or its connection was lost.
-pub async fn follow(answer: http::Response<Incoming>, payload: Payload, pace: Pace) -> Result<HttpResponse, Error> {
-    match answer.status().as_u16() {
-        101 => join(answer, payload, pace).await,
+pub async fn follow(reply: http::Response<Incoming>, payload: Payload, pace: Pace) -> Result<HttpResponse, Error> {
+    match reply.status().as_u16() {
+        101 => join(reply, payload, pace).await,
         code if code >= 400 => {
             let code = StatusCode::from_u16(code).unwrap_or(StatusCode::BAD_GATEWAY);
             let mut response = HttpResponse::build(code);
-            copy(answer.headers(), &REFUSAL, |name, value| {
+            copy(reply.headers(), &ERROR_HEADERS, |name, value| {
                 response.append_header((name, value));
             });
             // Buffer the body, since actix does not use chunked encoding in response to an upgrade request.
-            let text = Limited::new(answer.into_body(), LONGEST).collect().await;
+            let text = Limited::new(reply.into_body(), MAX_ERROR_BYTES).collect().await;
             Ok(response.body(text.map(Collected::to_bytes).unwrap_or_default()))
         }
         code => Err(Error::Answer(code)),
@@ -183,17 +183,17 @@ pub async fn follow(answer: http::Response<Incoming>, payload: Payload, pace: Pa
 /// # Errors
 /// The backend's connection was lost.
 pub async fn join(
-    mut answer: http::Response<Incoming>,
+    mut reply: http::Response<Incoming>,
     mut payload: Payload,
     pace: Pace,
 ) -> Result<HttpResponse, Error> {
-    let upgraded = hyper::upgrade::on(&mut answer).await?;
+    let upgraded = hyper::upgrade::on(&mut reply).await?;
     let (from_backend, mut to_backend) = tokio::io::split(TokioIo::new(upgraded));
-    let mut gate = Gate::new(pace);
+    let mut limiter = RateLimiter::new(pace);
     // The payload is bound to this thread; the task ends when either side closes.
     actix_web::rt::spawn(async move {
         while let Some(Ok(chunk)) = payload.next().await {
-            gate.pass(chunk.len()).await;
+            limiter.pass(chunk.len()).await;
             if to_backend.write_all(&chunk).await.is_err() || to_backend.flush().await.is_err() {
                 break;
             }
@@ -202,14 +202,14 @@ pub async fn join(
         let _ = to_backend.shutdown().await;
     });
     let mut response = HttpResponse::SwitchingProtocols();
-    let protocol = answer.headers().get(http::header::UPGRADE).and_then(|value| value.to_str().ok());
+    let protocol = reply.headers().get(http::header::UPGRADE).and_then(|value| value.to_str().ok());
     response.upgrade(protocol.unwrap_or(Upgrade::WebSocket.name()).to_owned());
-    copy(answer.headers(), &AGREED, |name, value| {
+    copy(reply.headers(), &NEGOTIATED_HEADERS, |name, value| {
         response.append_header((name, value));
     });
-    let mut gate = Gate::new(pace);
+    let mut limiter = RateLimiter::new(pace);
     let pieces = ReaderStream::with_capacity(from_backend, CHUNK).then(move |piece| {
-        let passing = gate.pass(piece.as_ref().map_or(0, Bytes::len));
+        let passing = limiter.pass(piece.as_ref().map_or(0, Bytes::len));
         async move {
             passing.await;
             piece
@@ -234,25 +234,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_slow_connection_takes_its_time() {
-        let mut slow = pin!(Gate::new(Pace(1)).pass(1000));
+    async fn only_rate_limited_connections_are_delayed() {
+        let mut slow = pin!(RateLimiter::new(Pace(1)).pass(1000));
         assert!(futures::poll!(&mut slow).is_pending());
-        let mut fast = pin!(Gate::new(Pace::default()).pass(usize::MAX));
+        let mut fast = pin!(RateLimiter::new(Pace::default()).pass(usize::MAX));
         assert!(futures::poll!(&mut fast).is_ready());
     }
 
     #[test]
     fn small_pieces_are_as_fast_as_large_ones() {
-        let begun = Instant::now();
-        let mut gate = Gate { pace: Pace(1000), free: begun };
-        let mut now = begun;
+        let started = Instant::now();
+        let mut limiter = RateLimiter { pace: Pace(1000), free: started };
+        let mut now = started;
         for _ in 0..1000 {
             // Every timer is late.
-            now = gate.take(now, 1) + Duration::from_millis(1);
+            now = limiter.take(now, 1) + Duration::from_millis(1);
         }
-        assert_eq!(gate.free, begun + Duration::from_secs(1));
+        assert_eq!(limiter.free, started + Duration::from_secs(1));
         // A long pause does not earn an equally long burst.
         now += Duration::from_secs(10);
-        assert_eq!(gate.take(now, 1000), now + Duration::from_secs(1) - CREDIT);
+        assert_eq!(limiter.take(now, 1000), now + Duration::from_secs(1) - CREDIT);
     }
 }

@@ -34,11 +34,11 @@ async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
 }
 
 /// Runs a test with the port of a running server.
-fn beside(test: impl AsyncFnOnce(u16)) {
+fn with_server(test: impl AsyncFnOnce(u16)) {
     System::new().block_on(async {
-        let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-        let key = made.signing_key.serialize_pem();
-        let identity = Identity::from_pem(made.cert.pem().as_bytes(), key.as_bytes()).unwrap();
+        let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+        let key = generated.signing_key.serialize_pem();
+        let identity = Identity::from_pem(generated.cert.pem().as_bytes(), key.as_bytes()).unwrap();
         let tls = tls::server_config(&identity, &ClientAuth::None, tls::ALPN_HTTP).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -76,16 +76,16 @@ async fn until(stream: &mut TlsStream<TcpStream>, end: &str) -> String {
 }
 
 #[test]
-fn a_connection_becomes_what_was_asked_for() {
-    beside(async |port| {
+fn upgrades_to_the_requested_protocol() {
+    with_server(async |port| {
         for (method, protocol) in [("POST", "SPDY/3.1"), ("GET", "websocket")] {
             let mut client = connect(port).await;
             let head =
                 format!("{method} /exec HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: {protocol}\r\n\r\n");
             client.write_all(head.as_bytes()).await.unwrap();
-            let answer = until(&mut client, "\r\n\r\n").await;
-            assert!(answer.starts_with("HTTP/1.1 101 "), "{answer}");
-            assert!(answer.contains(&format!("\r\nupgrade: {protocol}\r\n")), "{answer}");
+            let response = until(&mut client, "\r\n\r\n").await;
+            assert!(response.starts_with("HTTP/1.1 101 "), "{response}");
+            assert!(response.contains(&format!("\r\nupgrade: {protocol}\r\n")), "{response}");
             // Larger than any buffer on the way, and not valid HTTP.
             let sent: Vec<u8> = (0..1_000_000_u32).map(|number| (number % 251) as u8).collect();
             let (mut reader, mut writer) = tokio::io::split(client);
@@ -102,29 +102,29 @@ fn a_connection_becomes_what_was_asked_for() {
 }
 
 #[test]
-fn a_connection_serves_one_request_after_the_other() {
-    beside(async |port| {
+fn serves_sequential_requests_on_one_connection() {
+    with_server(async |port| {
         let mut client = connect(port).await;
         let own = client.get_ref().0.local_addr().unwrap().port();
         for path in ["/a", "/b"] {
             client.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await.unwrap();
-            let answer = until(&mut client, &format!("GET {path} {own}")).await;
-            assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+            let response = until(&mut client, &format!("GET {path} {own}")).await;
+            assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
         }
     });
 }
 
 #[test]
-fn who_says_nothing_keeps_nobody_out() {
-    beside(async |port| {
-        let mut silent = Vec::new();
+fn idle_connections_do_not_block_others() {
+    with_server(async |port| {
+        let mut idle = Vec::new();
         for _ in 0..300 {
-            silent.push(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
+            idle.push(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
         }
         let mut client = connect(port).await;
         client.write_all(b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
         assert!(until(&mut client, "\r\n\r\n").await.starts_with("HTTP/1.1 200 "));
         // None of them had to be dropped to make room.
-        assert_eq!(silent[0].try_read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+        assert_eq!(idle[0].try_read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
     });
 }

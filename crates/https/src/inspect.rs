@@ -16,7 +16,7 @@ use crate::frames::{Frames, HeaderLimit, Retirement};
 /// The read size while waiting for the request head.
 const CHUNK: usize = 4 << 10;
 /// A longer head is not inspected.
-const LONGEST: usize = 64 << 10;
+const MAX_HEAD_BYTES: usize = 64 << 10;
 /// The replacement header, which actix accepts.
 const WEBSOCKET: &[u8] = b"Upgrade: websocket\r\n";
 
@@ -27,13 +27,13 @@ pub(crate) struct Spdy(Rc<Cell<bool>>);
 
 /// A connection whose first request head is inspected.
 #[derive(Debug)]
-pub(crate) struct Heard<S> {
+pub(crate) struct Inspected<S> {
     stream: S,
     spdy: Spdy,
     /// Bytes that were read but not passed on yet.
     held: BytesMut,
     /// Whether the head is still incomplete.
-    listens: bool,
+    inspecting: bool,
     /// Tracks the written frames, if enabled.
     frames: Option<Frames>,
     /// Tracks the frames that are read, for HTTP/2.
@@ -43,18 +43,18 @@ pub(crate) struct Heard<S> {
 // === impl Spdy ===
 
 impl Spdy {
-    pub(crate) fn asked(&self) -> bool {
+    pub(crate) fn requested(&self) -> bool {
         self.0.get()
     }
 }
 
 // === impl Heard ===
 
-impl<S> Heard<S> {
-    /// Inspects the first head if `listens`, for HTTP/1.1. `frames` tracks the output.
-    pub(crate) fn new(stream: S, listens: bool, frames: Option<Frames>) -> Self {
-        let header_limit = (!listens).then(HeaderLimit::new);
-        Self { stream, spdy: Spdy::default(), held: BytesMut::new(), listens, frames, header_limit }
+impl<S> Inspected<S> {
+    /// Inspects the first head if `inspecting`, for HTTP/1.1. `frames` tracks the output.
+    pub(crate) fn new(stream: S, inspecting: bool, frames: Option<Frames>) -> Self {
+        let header_limit = (!inspecting).then(HeaderLimit::new);
+        Self { stream, spdy: Spdy::default(), held: BytesMut::new(), inspecting, frames, header_limit }
     }
 
     /// The handle that makes the client reconnect.
@@ -73,7 +73,7 @@ impl<S> Heard<S> {
     }
 
     /// Buffers the bytes read while the head is incomplete.
-    fn hear(&mut self, read: &[u8]) {
+    fn inspect(&mut self, read: &[u8]) {
         // The empty line may have come in two parts.
         let known = self.held.len().saturating_sub(2);
         self.held.extend_from_slice(read);
@@ -81,11 +81,11 @@ impl<S> Heard<S> {
         if let Some(end) = end {
             self.spdy.0.set(translate(&mut self.held, known + end));
         }
-        self.listens = end.is_none() && !read.is_empty() && self.held.len() < LONGEST;
+        self.inspecting = end.is_none() && !read.is_empty() && self.held.len() < MAX_HEAD_BYTES;
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Heard<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Inspected<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if let Some(limit) = &mut this.header_limit {
@@ -93,11 +93,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Heard<S> {
             ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
             return Poll::Ready(limit.check(&buf.filled()[before..]));
         }
-        while this.listens {
+        while this.inspecting {
             let mut chunk = [0; CHUNK];
             let mut read = ReadBuf::new(&mut chunk);
             ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
-            this.hear(read.filled());
+            this.inspect(read.filled());
         }
         if this.held.is_empty() {
             return Pin::new(&mut this.stream).poll_read(cx, buf);
@@ -113,7 +113,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Heard<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Heard<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Inspected<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = &mut *self;
         match &mut this.frames {
@@ -162,7 +162,7 @@ fn translate(held: &mut BytesMut, end: usize) -> bool {
     let line = held[..end].split_inclusive(|byte| *byte == b'\n').find_map(|line| {
         let begin = next;
         next += line.len();
-        asks_for_spdy(line).then_some(begin..next)
+        requests_spdy(line).then_some(begin..next)
     });
     let Some(line) = line else { return false };
     let rest = held.split_off(line.end);
@@ -172,7 +172,7 @@ fn translate(held: &mut BytesMut, end: usize) -> bool {
     true
 }
 
-fn asks_for_spdy(line: &[u8]) -> bool {
+fn requests_spdy(line: &[u8]) -> bool {
     let Some(colon) = line.iter().position(|byte| *byte == b':') else { return false };
     let (name, value) = (&line[..colon], &line[colon + 1..]);
     name.eq_ignore_ascii_case(b"upgrade") && value.trim_ascii().eq_ignore_ascii_case(b"spdy/3.1")
@@ -185,14 +185,14 @@ mod tests {
     use super::*;
 
     /// Feeds these parts to a connection one by one. Returns what is read, and whether it asked for SPDY.
-    async fn hears(parts: &[&str]) -> (String, bool) {
+    async fn inspects(parts: &[&str]) -> (String, bool) {
         let (mut client, server) = duplex(1 << 20);
-        let mut heard = Heard::new(server, true, None);
+        let mut inspected = Inspected::new(server, true, None);
         let (mut all, mut chunk) = (Vec::new(), [0; 7]);
         for part in parts {
             client.write_all(part.as_bytes()).await.unwrap();
             // Read whatever is available so far.
-            let mut read = Box::pin(heard.read(&mut chunk));
+            let mut read = Box::pin(inspected.read(&mut chunk));
             let length = futures::poll!(&mut read);
             drop(read);
             if let Poll::Ready(length) = length {
@@ -200,13 +200,13 @@ mod tests {
             }
         }
         drop(client);
-        heard.read_to_end(&mut all).await.unwrap();
-        (String::from_utf8(all).unwrap(), heard.spdy().asked())
+        inspected.read_to_end(&mut all).await.unwrap();
+        (String::from_utf8(all).unwrap(), inspected.spdy().requested())
     }
 
     #[tokio::test]
-    async fn who_asks_for_spdy_is_heard_as_asking_for_a_websocket() {
-        for (asked, heard) in [
+    async fn spdy_upgrade_is_presented_as_websocket() {
+        for (requested, inspected) in [
             // As client-go writes it.
             (
                 &["POST /exec HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\
@@ -219,13 +219,13 @@ mod tests {
                 "POST /exec HTTP/1.1\r\nUpgrade: websocket\r\nHost: a\r\n\r\n\u{1}first frame",
             ),
         ] {
-            assert_eq!(hears(asked).await, (heard.to_owned(), true));
+            assert_eq!(inspects(requested).await, (inspected.to_owned(), true));
         }
     }
 
     #[tokio::test]
-    async fn everything_else_passes_as_it_is() {
-        let long = format!("GET / HTTP/1.1\r\nX: {}\r\nUpgrade: SPDY/3.1\r\n\r\n", "x".repeat(LONGEST));
+    async fn other_requests_pass_unchanged() {
+        let long = format!("GET / HTTP/1.1\r\nX: {}\r\nUpgrade: SPDY/3.1\r\n\r\n", "x".repeat(MAX_HEAD_BYTES));
         for parts in [
             // Only the first head is looked at.
             &["GET / HTTP/1.1\r\nUpgrade: websocket\r\n\r\n", "GET / HTTP/1.1\r\nUpgrade: SPDY/3.1\r\n\r\n"][..],
@@ -236,18 +236,18 @@ mod tests {
             &[long.as_str()],
             &[],
         ] {
-            assert_eq!(hears(parts).await, (parts.concat(), false));
+            assert_eq!(inspects(parts).await, (parts.concat(), false));
         }
     }
 
     #[tokio::test]
     async fn a_head_without_carriage_returns_is_not_held_back() {
         let (mut client, server) = duplex(64);
-        let mut heard = Heard::new(server, true, None);
+        let mut inspected = Inspected::new(server, true, None);
         client.write_all(b"GET / HTTP/1.0\n\n").await.unwrap();
         let mut read = [0; 16];
         // The client waits for its response, and does not close.
-        heard.read_exact(&mut read).await.unwrap();
+        inspected.read_exact(&mut read).await.unwrap();
         assert_eq!(&read, b"GET / HTTP/1.0\n\n");
     }
 }
