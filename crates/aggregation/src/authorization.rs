@@ -11,7 +11,7 @@ use trireme_service::access::Caller;
 /// The aggregator's availability checks come from this group, so they do not depend on an authorizer.
 const MASTERS: &str = "system:masters";
 
-/// What a caller needs permission for.
+/// The action to authorize.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access<'a> {
     /// A GET of a non-resource path.

@@ -19,7 +19,7 @@ pub struct ApiGroup {
     pub static_discovery: bool,
 }
 
-/// What a request's path refers to.
+/// A parsed request path.
 #[derive(Debug)]
 pub enum Path<'a> {
     /// This discovery document.

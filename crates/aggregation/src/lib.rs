@@ -1,4 +1,4 @@
-//! What an aggregated API server needs besides its resources.
+//! Shared serving, authentication and registration code for aggregated API servers.
 //!
 //! | module | concern |
 //! |---|---|
